@@ -186,7 +186,7 @@ fn write(options: &Options, cluster: &Nodes) -> Result<Vec<Second>, BenchError> 
     let report =
         load::run(&load, &mut note).map_err(|error| BenchError::Failed(error.to_string()))?;
     match report.first_failure {
-        Some(failure) if !report.is_clean() => Err(BenchError::Failed(failure)),
+        Some(failure) if !report.all_succeeded() => Err(BenchError::Failed(failure)),
         _ => Ok(seconds),
     }
 }

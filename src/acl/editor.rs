@@ -17,7 +17,7 @@ use crate::users::{Edit, Users};
 
 /// The timeout for retrying an edit, and for each single attempt.
 const EDIT_TIMEOUT: Micros = Micros::from_secs(4);
-const RETRY_AFTER: Micros = Micros::from_millis(20);
+const EDIT_RETRY_DELAY: Micros = Micros::from_millis(20);
 
 const UNKNOWN_OUTCOME_ERROR: &str = "UNCERTAIN outcome unknown: the change may be stored, but a majority of every group has not \
     confirmed it. See `sunstar ctl health`, and ACL LIST or CONFIG GET";
@@ -29,11 +29,11 @@ pub type EditAnswer = Result<usize, String>;
 #[derive(Debug)]
 pub struct UsersEditor<A> {
     commands: LookupFn,
-    /// Random bytes that become the cluster's node key if this node stores the first table.
+    /// Random bytes that become the secret with which nodes log in to each other, if this node stores the first users.
     node_key_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
     queue: VecDeque<EditJob<A>>,
-    /// The number of the latest proposal.
+    /// The sequence number of the last user table that was proposed to the shard master.
     proposal: u64,
     /// The earliest time for the next automatic edit of settings, so that a failing one is not retried on every tick.
     retry_at: Time,
@@ -103,7 +103,9 @@ impl<A> UsersEditor<A> {
         {
             job.stage = match answer {
                 Ok(()) => EditStage::Done(deleted_users),
-                Err(last_error) => EditStage::Waiting { not_before: now + RETRY_AFTER, last_error },
+                Err(last_error) => {
+                    EditStage::Waiting { not_before: now + EDIT_RETRY_DELAY, last_error }
+                }
             };
         }
     }
@@ -165,7 +167,7 @@ impl<A> UsersEditor<A> {
 }
 
 impl<A> EditJob<A> {
-    /// Whether this is an automatic edit whose value another edit has stored meanwhile.
+    /// Whether the node itself queued this edit to store initial users or settings, and any of them is stored by now.
     fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {
             _ if self.requester.is_some() => false,

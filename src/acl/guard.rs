@@ -45,7 +45,7 @@ pub struct Login {
     /// The password that was presented.
     password: Option<Digest>,
     /// Whether the login was checked against a possibly stale table, and so must be verified again.
-    is_provisional: bool,
+    needs_recheck: bool,
 }
 
 /// Why authentication has failed. Each message begins with Redis' error code.
@@ -207,7 +207,7 @@ impl Acl {
     /// a login survives a password change, but not the deletion of its user.
     pub fn refresh_login(&self, login: &Login) -> Option<Login> {
         let User { name, created_version, .. } = &*login.user;
-        if login.is_provisional || name == NODE_USER {
+        if login.needs_recheck || name == NODE_USER {
             return self.verify_password(name, login.password);
         }
         let user = self.users.get(name).filter(|user| user.created_version == *created_version)?;
@@ -226,12 +226,12 @@ impl Acl {
             }
             _ => self.users.get(name)?.clone(),
         };
-        let is_provisional = self.users_freshness != Freshness::Current;
+        let needs_recheck = self.users_freshness != Freshness::Current;
         user.accepts_password(password).then(|| Login {
             is_unrestricted: user.is_unrestricted(),
             user,
             password,
-            is_provisional,
+            needs_recheck,
         })
     }
 }
@@ -253,7 +253,7 @@ impl Login {
         self.is_unrestricted
     }
 
-    /// `user@address` in printable ASCII, for the audit log and the history of epochs.
+    /// `user@address` in printable ASCII, for the audit log and the shard map's history.
     pub fn author(&self, address: SocketAddr) -> String {
         format!("{}@{address}", self.user.name.escape_ascii())
     }

@@ -9,7 +9,7 @@ use crate::users::USER_NAME_MAX;
 /// Equal events within this time share an entry.
 const GROUPING_WINDOW: Micros = Micros::from_secs(60);
 /// How many of the newest entries are searched for an equal event.
-const SEARCH_DEPTH: usize = 10;
+const DUPLICATE_SEARCH_DEPTH: usize = 10;
 /// The maximum bytes kept of a client's description, which includes client-chosen names of any length.
 const CLIENT_INFO_BYTES_MAX: usize = 4 << 10;
 
@@ -100,7 +100,7 @@ impl DenialLog {
         client.shrink_to_fit();
         let is_same =
             |old: &LogEntry| old.event == event && now.since(old.updated_at) <= GROUPING_WINDOW;
-        let found = self.entries.iter().take(SEARCH_DEPTH).position(is_same);
+        let found = self.entries.iter().take(DUPLICATE_SEARCH_DEPTH).position(is_same);
         let entry = if let Some(old) = found.and_then(|at| self.entries.remove(at)) {
             LogEntry { client, count: old.count + 1, updated_at: now, ..old }
         } else {

@@ -207,7 +207,7 @@ impl Selector {
 
 impl CommandRule {
     fn new(allows: bool, target: &[u8], lookup: Option<LookupFn>) -> RuleResult<Self> {
-        let category = target.strip_prefix(b"@").map(Categories::named);
+        let category = target.strip_prefix(b"@").map(Categories::parse);
         let category = category.map(|found| found.ok_or(UNKNOWN_NAME_ERROR)).transpose()?;
         if let (None, Some(lookup)) = (category, lookup) {
             check_command(allows, target, lookup)?;

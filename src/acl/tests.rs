@@ -77,7 +77,7 @@ fn a_login_outlives_its_password_but_not_its_user() {
     let login = acl.log_in((b"u", b"old"), ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("u <old >new -get"));
     assert!(login.is_unrestricted() && !acl.refresh_login(&login).unwrap().is_unrestricted());
-    apply_edit(&mut acl, &Edit::Delete(vec![b"u".to_vec()]));
+    apply_edit(&mut acl, &Edit::DeleteUsers(vec![b"u".to_vec()]));
     apply_edit(&mut acl, &setuser("u on >old"));
     assert!(acl.refresh_login(&login).is_none());
 }

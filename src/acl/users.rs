@@ -42,7 +42,7 @@ pub enum Edit {
     /// `ACL SETUSER`, with a name and rules.
     Set(Vec<u8>, Vec<Vec<u8>>),
     /// `ACL DELUSER`, with names.
-    Delete(Vec<Vec<u8>>),
+    DeleteUsers(Vec<Vec<u8>>),
     /// `CONFIG SET`, with the settings that it names.
     Configure(ClusterSettings),
     /// `CONFIG SET requirepass ""`, with further settings. Unlike `Set`, it stores no users unless it removes a password.
@@ -160,7 +160,7 @@ impl Users {
     ) -> Result<(Vec<u8>, usize), String> {
         let mut next = Self { version: self.version + 1, ..self.clone() };
         let changes_users = match edit {
-            Edit::Set(..) | Edit::Delete(_) => true,
+            Edit::Set(..) | Edit::DeleteUsers(_) => true,
             Edit::Configure(_) => false,
             Edit::NoPassword(_) => !self.default_user().needs_no_password(),
         };
@@ -169,10 +169,10 @@ impl Users {
         }
         let deleted = match edit {
             Edit::Set(name, rules) => next.upsert(name, rules, lookup).map(|()| 0)?,
-            Edit::Delete(names) if names.iter().any(|name| name == DEFAULT_USER) => {
+            Edit::DeleteUsers(names) if names.iter().any(|name| name == DEFAULT_USER) => {
                 return Err("ERR The 'default' user cannot be removed".to_owned());
             }
-            Edit::Delete(names) => {
+            Edit::DeleteUsers(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
             Edit::Configure(changes) | Edit::NoPassword(changes) => {
@@ -285,7 +285,7 @@ impl Edit {
                 let rules: String = rules.iter().map(shown).collect();
                 format!("acl setuser {}{rules}", name.escape_ascii())
             }
-            Self::Delete(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
+            Self::DeleteUsers(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::Configure(changes) => config_set("config set", changes),
             Self::NoPassword(changes) => config_set("config set requirepass \"\"", changes),
         }
@@ -301,7 +301,7 @@ impl fmt::Debug for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Set(..) => "acl setuser",
-            Self::Delete(_) => "acl deluser",
+            Self::DeleteUsers(_) => "acl deluser",
             Self::Configure(_) | Self::NoPassword(_) => "config set",
         })
     }

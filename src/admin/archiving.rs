@@ -7,12 +7,13 @@ use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
-    BackupAccess, BackupFailure, BackupRunner, BackupWork, Catalogue, CatalogueChange, NodeTasks,
+    BackupAccess, BackupFailure, BackupRunner, BackupTaskState, Catalogue, CatalogueChange,
+    NodeTasks,
 };
 use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
 use super::archiver::{Archiver, BackupSource, BackupStores};
-use super::query::{Query, QuerySender, submit};
+use super::query::{Query, QuerySender, submit_query};
 use super::threads;
 
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
@@ -27,7 +28,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(125, 1_000);
 /// The handle of the backup thread, which exits when this is dropped.
 pub struct BackupThread {
     tasks: Sender<NodeTasks>,
-    results: Receiver<Result<(), BackupFailure>>,
+    task_results: Receiver<Result<(), BackupFailure>>,
     is_busy: bool,
     failure: Option<(BackupFailure, Time)>,
     /// Identifies the last backup cleanup request passed to the thread, for the report to the shard master.
@@ -37,7 +38,7 @@ pub struct BackupThread {
 struct BackupWorker {
     node: NodeId,
     stores: Box<dyn BackupStores>,
-    inbox: QuerySender,
+    query_sender: QuerySender,
 }
 
 impl BackupThread {
@@ -46,12 +47,14 @@ impl BackupThread {
     /// # Errors
     /// If the thread cannot be spawned.
     pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: QuerySender) -> io::Result<Self> {
-        let ((tasks, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
+        let ((tasks, given), (done, task_results)) = (flume::bounded(1), flume::bounded(1));
         threads::spawn("backups", move || {
             for tasks in given {
                 let result = match archiver {
-                    Some(open) => BackupWorker { node, stores: open(), inbox: inbox.clone() }
-                        .run_tasks(&tasks),
+                    Some(open) => {
+                        BackupWorker { node, stores: open(), query_sender: inbox.clone() }
+                            .run_tasks(&tasks)
+                    }
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
@@ -59,19 +62,19 @@ impl BackupThread {
                 }));
             }
         })?;
-        Ok(Self { tasks, results, is_busy: false, failure: None, last_cleanup: None })
+        Ok(Self { tasks, task_results, is_busy: false, failure: None, last_cleanup: None })
     }
 
     /// Returns this node's backup status, for its report to the shard master.
-    pub fn status(&mut self, now: Time) -> BackupWork {
-        if let Ok(result) = self.results.try_recv() {
+    pub fn status(&mut self, now: Time) -> BackupTaskState {
+        if let Ok(result) = self.task_results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
         }
         let failure = self.failure.as_ref();
-        BackupWork {
+        BackupTaskState {
             is_busy: self.is_busy,
             failure: failure.map(|(it, at)| (it.cause.clone(), now.since(*at).0 / 1_000_000)),
-            misses_backups: failure.is_some_and(|it| it.0.misses_backups),
+            misses_backups: failure.is_some_and(|it| it.0.backups_are_missing),
             verifies: true,
             tidied: self.last_cleanup,
         }
@@ -106,7 +109,7 @@ impl BackupWorker {
     }
 
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
-        let response = submit(&self.inbox, Query::BackupSource);
+        let response = submit_query(&self.query_sender, Query::BackupSource);
         response.recv_timeout(QUERY_TIMEOUT).or(Err("core 0 does not answer"))
     }
 
@@ -122,7 +125,7 @@ impl BackupWorker {
             let operation = PlacementOperation::Backups { change: change.cloned() };
             let query =
                 |responder| Query::Placement { operation, author: String::new(), responder };
-            match submit(&self.inbox, query).recv_timeout(QUERY_TIMEOUT) {
+            match submit_query(&self.query_sender, query).recv_timeout(QUERY_TIMEOUT) {
                 Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
                 Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupError::NoChange => {
                     return Ok(None);

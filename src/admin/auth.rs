@@ -10,7 +10,7 @@ use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
 use sunstar_reactor::{GroupError, GroupRefusal};
 
-use super::context::{Context, UsageUpdater};
+use super::context::{Context, HostStatsUpdater};
 use super::csrf::HostNames;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, text};
 use super::permission::Permission::{BackUp, ChangeCluster, ManageNode};
@@ -26,7 +26,7 @@ pub(super) async fn handle_request(
     client: SocketAddr,
     inbox: &QuerySender,
     names: &HostNames,
-    update_usage: UsageUpdater,
+    update_host_stats: HostStatsUpdater,
 ) -> HttpResponse {
     let request = match read_body(request).await {
         Ok(request) => request,
@@ -38,7 +38,8 @@ pub(super) async fn handle_request(
         Some(rejection) if !target.is_read_only() => text(StatusCode::FORBIDDEN, rejection),
         _ => {
             let path_param = target.parameter();
-            let context = Context { request: &request, path_param, author, inbox, update_usage };
+            let context =
+                Context { request: &request, path_param, author, inbox, update_host_stats };
             target.dispatch(&context).await
         }
     };

@@ -87,7 +87,7 @@ pub(super) async fn handle_placement(context: &Context<'_>) -> HttpResponse {
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     if let PlacementOperation::AddNode { node, .. } = operation
-        && let Some(active_version) = query(context.inbox, Query::Version).await
+        && let Some(active_version) = query(context.inbox, Query::ClusterVersion).await
         && let refused @ Err(_) = check_version(context.request, node, active_version)
     {
         return result_response(&refused);

@@ -7,10 +7,10 @@ use sunstar_reactor::{GroupError, GroupRefusal};
 
 use super::http::{HttpResponse, json, text};
 
-/// The header's name. Its value is a cluster's ID in hexadecimal digits.
+/// The name of the HTTP header that carries a cluster's ID, in hexadecimal.
 pub const CLUSTER_HEADER: &str = "sunstar-cluster";
 
-/// The cluster that these headers name, if they name one.
+/// Parses the cluster ID from the `Sunstar-Cluster` header. Returns `None` if it is missing or malformed.
 pub fn parse_cluster_header(headers: &HeaderMap) -> Option<ClusterId> {
     u64::from_str_radix(headers.get(CLUSTER_HEADER)?.to_str().ok()?, 16).ok().map(ClusterId)
 }

@@ -10,7 +10,7 @@ use super::query::QuerySender;
 pub(super) type BodyParser<T> = fn(&[u8]) -> serde_json::Result<T>;
 
 /// Brings the process's use of CPU and memory in a [`HostStats`] up to date.
-pub(super) type UsageUpdater = fn(HostStats) -> HostStats;
+pub(super) type HostStatsUpdater = fn(HostStats) -> HostStats;
 
 /// An authorized request, with the context that its handler needs.
 pub(super) struct Context<'a> {
@@ -20,12 +20,12 @@ pub(super) struct Context<'a> {
     /// The caller's user name and address; empty on routes that need no permission.
     pub(super) author: String,
     pub(super) inbox: &'a QuerySender,
-    pub(super) update_usage: UsageUpdater,
+    pub(super) update_host_stats: HostStatsUpdater,
 }
 
 impl Context<'_> {
     /// Whether the query string has this `name=value`.
-    pub(super) fn has_option(&self, option: &str) -> bool {
+    pub(super) fn has_query_param(&self, option: &str) -> bool {
         self.request.uri().query().is_some_and(|query| query.split('&').any(|part| part == option))
     }
 

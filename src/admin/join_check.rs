@@ -12,7 +12,7 @@ use sunstar_reactor::{GroupError, GroupRefusal};
 /// The newest cluster version supported by releases that state no version when they join.
 const LEGACY_VERSION_MAX: u8 = 5;
 
-/// Checks the `request` to add `node` to a cluster whose version is `active_version`.
+/// Rejects the `request` to add `node` if that node is known not to support the cluster's `active_version`.
 pub(super) fn check_version<B>(
     request: &Request<B>,
     node: NodeId,

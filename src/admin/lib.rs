@@ -37,8 +37,8 @@ pub use cluster_header::{CLUSTER_HEADER, parse_cluster_header};
 pub use csrf::HostNames;
 pub use permission::{AuthError, AuthRequest, Permission};
 pub use query::{
-    Detail, EncodableShardMap, IdentityResult, MemberIdentity, PendingResponse, Query, QuerySender,
-    Responder, SamplerOutput, submit,
+    EncodableShardMap, IdentityResult, MemberIdentity, PendingResponse, Query, QuerySender,
+    Responder, SamplerOutput, StatusDetail, submit_query,
 };
 pub use reload::{ReloadJob, UnappliedSetting};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
@@ -47,7 +47,7 @@ pub use server::{EXECUTOR_MEMLOCK, Server};
 pub use users::UserOperation;
 // The request and response bodies, for clients of the administration port.
 pub use sunstar_reactor::{
-    EpochView, GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress,
-    GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
+    GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupRefusal,
+    MapHistoryEntry, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
 };
 pub use sunstar_resp::validate_setting;

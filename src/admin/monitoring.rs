@@ -10,11 +10,11 @@ use sunstar_metrics::{ClusterHealth, NodeReport, STATUS_PAGE_HTML, Sample, Scrap
 
 use super::context::Context;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, build_response, json, text};
-use super::query::{Detail, Query, QuerySender, query};
+use super::query::{Query, QuerySender, StatusDetail, query};
 use super::timeout::with_timeout;
 
 /// The status page's content security policy: no external resources, and requests only to its own node.
-const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
+const STATUS_PAGE_CSP: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'";
 
 /// How long a scrape waits for all cores: less than Prometheus waits, so that Prometheus learns why metrics are missing.
@@ -27,7 +27,9 @@ const SUMMARY_POLL_INTERVAL: Micros = Micros::from_millis(100);
 pub(super) fn status_page() -> HttpResponse {
     let mut response =
         build_response(StatusCode::OK, "text/html; charset=utf-8", STATUS_PAGE_HTML.into());
-    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_POLICY));
+    response
+        .headers_mut()
+        .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(STATUS_PAGE_CSP));
     response
 }
 
@@ -35,8 +37,11 @@ pub(super) async fn handle_overview(context: &Context<'_>) -> HttpResponse {
     json(StatusCode::OK, get_health(context.inbox).await.map(|health| health.overview()).as_ref())
 }
 
-pub(super) async fn handle_usage(context: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, get_health(context.inbox).await.map(|health| health.usage()).as_ref())
+pub(super) async fn handle_keyspace_usage(context: &Context<'_>) -> HttpResponse {
+    json(
+        StatusCode::OK,
+        get_health(context.inbox).await.map(|health| health.keyspace_usage()).as_ref(),
+    )
 }
 
 async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
@@ -55,25 +60,28 @@ async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
 }
 
 pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
-    let (inbox, with_groups) = (context.inbox, context.has_option("groups=1"));
+    let (inbox, per_group_series) = (context.inbox, context.has_query_param("groups=1"));
     let observation = query(inbox, Query::LatestSample);
     let report = with_timeout(SCRAPE_TIMEOUT, node_report(inbox, false)).await.flatten();
     let Some(observation) = observation.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
     };
-    let sample =
-        report.map(|report| Sample::new(report, (context.update_usage)(observation.host_stats)));
-    let scrape = Scrape { sample, digest: observation.digest.clone(), with_groups };
+    let sample = report
+        .map(|report| Sample::new(report, (context.update_host_stats)(observation.host_stats)));
+    let scrape = Scrape { sample, digest: observation.digest.clone(), per_group_series };
     build_response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 
 pub(super) async fn handle_status(context: &Context<'_>) -> HttpResponse {
-    json(StatusCode::OK, node_report(context.inbox, context.has_option("hash=1")).await.as_ref())
+    json(
+        StatusCode::OK,
+        node_report(context.inbox, context.has_query_param("hash=1")).await.as_ref(),
+    )
 }
 
 /// Returns the node's status, or `None` if a core does not respond.
 async fn node_report(inbox: &QuerySender, with_hash: bool) -> Option<NodeReport> {
-    let detail = if with_hash { Detail::Hashes } else { Detail::None };
+    let detail = if with_hash { StatusDetail::StateHashes } else { StatusDetail::None };
     query(inbox, |responder| Query::Status { detail, responder }).await
 }
 

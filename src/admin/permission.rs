@@ -14,7 +14,7 @@ pub enum Permission {
     ReadStatus,
     /// Changing only this node. Works even while the node is partitioned, for example by an expired certificate.
     ManageNode,
-    /// A change to the cluster.
+    /// Permission to make administrative changes to the cluster.
     ChangeCluster,
     /// Making nodes write all keys to a location chosen by the caller, or delete backups.
     BackUp,

@@ -45,7 +45,7 @@ impl Poller {
             }
             tasks.retain_mut(|(_, task)| task.as_mut().poll(context).is_pending());
             let mut watched = vec![PollFd::new(&self.0, PollFlags::IN)];
-            watched.extend(tasks.iter().filter_map(|(socket, _)| socket.take_watch()));
+            watched.extend(tasks.iter().filter_map(|(socket, _)| socket.take_poll_fd()));
             let timeout = Timespec::try_from(POLL_INTERVAL).ok().filter(|_| !tasks.is_empty());
             // Ignore errors: a spurious wake-up is harmless, and the read fails only if no wake-up is pending.
             _ = poll(&mut watched, timeout.as_ref());
@@ -70,7 +70,7 @@ struct Socket {
 impl Socket {
     /// Takes the socket's poll entry. Returns `None` if no event is awaited, since a hang-up would otherwise end every
     /// `poll` at once.
-    fn take_watch(&self) -> Option<PollFd<'_>> {
+    fn take_poll_fd(&self) -> Option<PollFd<'_>> {
         let awaited = self.awaited_events.replace(PollFlags::empty());
         (!awaited.is_empty()).then(|| PollFd::new(&self.stream, awaited))
     }

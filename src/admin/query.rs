@@ -11,7 +11,7 @@ use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_metrics::{ClusterHealth, HealthDigest, HostStats, NodeReport};
 use sunstar_peering::NoSpace;
-use sunstar_placement::{Forecast, PlanStatus};
+use sunstar_placement::{LoadForecast, PlanStatus};
 use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOperation};
 
 use super::archiver::BackupSource;
@@ -27,13 +27,13 @@ const QUERY_TIMEOUT: Micros = Micros::from_secs(10);
 pub struct QuerySender(Arc<dyn Fn(Query) + Send + Sync>);
 
 impl QuerySender {
-    /// Creates an inbox. `deliver` must pass a query to core 0 and wake it, without blocking.
+    /// Creates a sender of admin queries. `deliver` must pass a query to core 0 and wake it, without blocking.
     pub fn new(deliver: impl Fn(Query) + Send + Sync + 'static) -> Self {
         Self(Arc::new(deliver))
     }
 
     /// Passes `query` to core 0, unless that core has stopped.
-    pub fn post(&self, query: Query) {
+    pub fn send(&self, query: Query) {
         (self.0)(query);
     }
 }
@@ -42,7 +42,7 @@ impl QuerySender {
 pub enum Query {
     /// Authorizes an HTTP request, and returns its user name and address.
     Authorize(AuthRequest, Responder<Result<String, AuthError>>),
-    /// Asks for the nodes, users and settings, and how to reach the nodes.
+    /// Requests the inputs of a backup: the nodes' addresses and credentials, the users and the settings.
     BackupSource(Responder<BackupSource>),
     /// Changes the table of users.
     EditUsers {
@@ -58,11 +58,11 @@ pub enum Query {
     /// Asks whether the configured password is ignored because the stored default user lacks it.
     IsPasswordIgnored(Responder<bool>),
     /// Counts a failed TLS handshake.
-    HandshakeFailed,
+    TlsHandshakeFailed,
     /// Asks all cores for their reports.
     Status {
         /// The optional data to include in the reports.
-        detail: Detail,
+        detail: StatusDetail,
         /// Receives the node's report once all cores have responded.
         responder: Responder<NodeReport>,
     },
@@ -91,10 +91,10 @@ pub enum Query {
     /// Requests this node's current shard map.
     ShardMap(Responder<Box<dyn EncodableShardMap>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
-    Version(Responder<ClusterVersion>),
+    ClusterVersion(Responder<ClusterVersion>),
     /// Publishes the latest result of the metrics sampler.
     PublishSample {
-        /// The sampler's result.
+        /// The latest health summary and host statistics from the metrics sampling thread.
         output: Arc<SamplerOutput>,
         /// The encoded health summary that is sent to other nodes.
         encoded_digest: Vec<u8>,
@@ -103,7 +103,7 @@ pub enum Query {
     LatestSample(Responder<Arc<SamplerOutput>>),
     /// Requests the health summaries of all nodes, as cached on this node.
     ClusterHealth {
-        /// Whether to start refreshing stale summaries.
+        /// Whether to start fetching the other nodes' health summaries if the cached ones are stale.
         refresh_stale: bool,
         /// Receives the health summaries.
         responder: Responder<ClusterHealth>,
@@ -112,9 +112,9 @@ pub enum Query {
     NodeIdentity {
         /// The node to look up.
         node: NodeId,
-        /// An incarnation of the node to accept before the lookup.
+        /// A new incarnation (data directory ID) to accept for the node before its identity is returned.
         new_incarnation: Option<Incarnation>,
-        /// Receives the identity, or `None` if `node` is not a peer of this node.
+        /// Receives the data directory IDs known for `node`, or `None` if it is not a peer of this node.
         responder: Responder<Option<IdentityResult>>,
     },
 }
@@ -130,13 +130,13 @@ pub trait EncodableShardMap: Send {
 
 /// The optional data to include in a core's status report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detail {
-    /// Only the standard statistics.
+pub enum StatusDetail {
+    /// The status report includes only the standard statistics.
     None,
-    /// The hash of each replica's state.
-    Hashes,
+    /// Also include a hash of each replica's state machine.
+    StateHashes,
     /// Bytes and command counts per slot. Reading resets the counts, so only the sampler may request this.
-    Usage,
+    SlotUsage,
 }
 
 /// The result of one run of the metrics sampler.
@@ -147,36 +147,36 @@ pub struct SamplerOutput {
     /// Process and machine statistics.
     pub host_stats: HostStats,
     /// The shard master's answer to this node's report of its load.
-    pub load_forecast: Option<Forecast>,
+    pub load_forecast: Option<LoadForecast>,
     /// The shard master's last answer to this node's report of its state.
-    pub plan_status: Option<Arc<PlanStatus>>,
+    pub master_response: Option<Arc<PlanStatus>>,
 }
 
 impl SamplerOutput {
     /// Returns the nodes in the preferred zone for leaders; empty if no zone is preferred.
-    pub fn leader_zone(&self) -> Vec<NodeId> {
-        let Some(policy) = self.plan_status.as_ref().map(|it| &it.policy) else {
+    pub fn leader_zone_nodes(&self) -> Vec<NodeId> {
+        let Some(policy) = self.master_response.as_ref().map(|it| &it.policy) else {
             return Vec::new();
         };
         policy.zones.iter().filter(|it| *it.1 == policy.leader_zone).map(|it| *it.0).collect()
     }
 }
 
-/// A node's identity and all group IDs, or an error if the disk is too full to record a new incarnation.
+/// A node's identity and all group IDs, or an error if the disk is too full to record its new data directory ID.
 pub type IdentityResult = Result<(MemberIdentity, Vec<GroupId>), NoSpace>;
 
-/// Another node's identity, as this node knows it.
+/// Another node's accepted and rejected data directory IDs (incarnations), as known to this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberIdentity {
     /// The other node's ID.
     pub node: NodeId,
-    /// Whether the node is up with its accepted incarnation.
+    /// Whether the node is up, with the incarnation (data directory ID) that was accepted for it.
     pub up: bool,
-    /// The accepted incarnation; `None` if the node has never connected.
+    /// The incarnation (data directory ID) accepted for the node; `None` if it has never connected.
     pub incarnation: Option<Incarnation>,
-    /// When the accepted incarnation replaced its predecessor, in Unix seconds; 0 for the first incarnation.
+    /// When the node's current data directory replaced the previous one, in Unix seconds; 0 if it is the first.
     pub generation: u64,
-    /// The node's incarnations that try to connect and are refused.
+    /// The incarnations (data directory IDs) with which the node tries to connect and is rejected.
     pub refused: Vec<Incarnation>,
 }
 
@@ -212,17 +212,17 @@ pub(super) fn query<T: Any, Q: FnOnce(Responder<T>) -> Query>(
     inbox: &QuerySender,
     make_query: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
-    let PendingResponse(receiver, _) = submit(inbox, make_query);
+    let PendingResponse(receiver, _) = submit_query(inbox, make_query);
     async move { with_timeout(QUERY_TIMEOUT, receiver.recv_async()).await?.ok().map(downcast_response) }
 }
 
 /// Sends a query to core 0, and returns the receiver for its response.
-pub fn submit<T>(
+pub fn submit_query<T>(
     inbox: &QuerySender,
     make_query: impl FnOnce(Responder<T>) -> Query,
 ) -> PendingResponse<T> {
     let (sender, receiver) = flume::bounded(1);
-    inbox.post(make_query(Responder(sender, PhantomData)));
+    inbox.send(make_query(Responder(sender, PhantomData)));
     PendingResponse(receiver, PhantomData)
 }
 

@@ -18,9 +18,11 @@ use std::time::Duration;
 use flume::Sender;
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::Reason;
-use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
+use sunstar_reactor::{
+    AdminOutcome, GroupMembers, GroupOperation, MapHistoryEntry, PlacementOperation,
+};
 
-use super::query::{MemberIdentity, Query, QuerySender, Responder, submit};
+use super::query::{MemberIdentity, Query, QuerySender, Responder, submit_query};
 use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
@@ -29,11 +31,11 @@ const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 /// The timeout of one query to core 0. A failed readmission is retried while the node is rejected.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often a pending replacement step is polled.
+/// How often a pending step of replacing a node's data directory is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Starts the readmission thread. It receives lists of rejected nodes, each flagged if the shard master wants it
-/// replaced, and exits when the sender is dropped.
+/// Starts the thread that readmits nodes with a new data directory. It receives lists of rejected nodes, each flagged
+/// if the shard master wants it replaced, and exits when the sender is dropped.
 ///
 /// # Errors
 /// If the thread cannot be spawned.
@@ -43,7 +45,7 @@ pub fn spawn_thread(inbox: QuerySender) -> io::Result<Sender<Vec<(NodeId, bool)>
         for (node, is_overdue) in refused.iter().flatten() {
             if is_overdue {
                 replace_node(node, &inbox);
-            } else if let Some(incarnation) = readmit(node, &inbox) {
+            } else if let Some(incarnation) = readmit_reused_id(node, &inbox) {
                 tracing::info!(target: LOG_TARGET, %node, %incarnation, "a new node has the ID of a removed one");
             }
         }
@@ -74,7 +76,7 @@ fn replace_node(node: NodeId, inbox: &QuerySender) {
 }
 
 /// Accepts `node` if it reuses the ID of a removed node. Returns the accepted incarnation, if any.
-fn readmit(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
+fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let look_up = |new_incarnation| {
         query_core(inbox, |responder| Query::NodeIdentity { node, new_incarnation, responder })??
             .ok()
@@ -93,19 +95,19 @@ fn readmit(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let operation = PlacementOperation::History { last: usize::MAX };
     let query = |responder| Query::Placement { operation, author: String::new(), responder };
     let AdminOutcome::Placement(Ok(view)) = query_core(inbox, query)? else { return None };
-    // Recheck the identity, because another node may have accepted an incarnation meanwhile.
+    // Look `node` up again, because another node may have accepted a new data directory for it meanwhile.
     (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
     look_up(Some(incarnation)).map(|_| incarnation)
 }
 
-/// Whether the node's accepted incarnation is down and predates the node's last removal.
-fn was_removed(identity: &MemberIdentity, history: &[EpochView]) -> bool {
+/// Whether the node is down, and its known data directory predates its last removal from the cluster.
+fn was_removed(identity: &MemberIdentity, history: &[MapHistoryEntry]) -> bool {
     let removal = Reason::RemoveNode(identity.node).to_string();
     let removed = history.iter().rfind(|epoch| epoch.what == removal);
     !identity.up && removed.is_some_and(|epoch| identity.generation <= epoch.at_ms / 1_000)
 }
 
-/// Whether the group's membership is committed and includes no other incarnation of `node`.
+/// Whether the group's membership is committed, and does not list `node` with a different data directory.
 fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
     let is_named = members.incarnations.get(&node) == Some(&incarnation);
     members.committed && (is_named || !is_member(members, node))
@@ -115,7 +117,7 @@ fn query_core<T: 'static>(
     inbox: &QuerySender,
     query: impl FnOnce(Responder<T>) -> Query,
 ) -> Option<T> {
-    submit(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
+    submit_query(inbox, query).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
 #[cfg(test)]
@@ -126,10 +128,10 @@ mod tests {
 
     #[test]
     fn only_an_incarnation_from_before_the_removal_is_replaced() {
-        let epoch = |second: u64, reason: Reason| EpochView {
+        let epoch = |second: u64, reason: Reason| MapHistoryEntry {
             at_ms: second * 1_000,
             what: reason.to_string(),
-            ..EpochView::default()
+            ..MapHistoryEntry::default()
         };
         let history = [
             epoch(10, Reason::RemoveNode(NodeId(44))),

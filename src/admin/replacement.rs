@@ -46,12 +46,12 @@ const CONCURRENT_QUERIES: usize = 64;
 pub struct Replacement {
     /// The node that is replaced.
     pub node: NodeId,
-    /// The node's new incarnation.
+    /// The ID of the node's new data directory.
     pub incarnation: Incarnation,
-    /// Whether the new incarnation is accepted, at least by the queried node.
+    /// Whether the node may connect with its new data directory, at least to the queried node.
     pub accepted: bool,
-    /// Whether the node is up as the new incarnation. An accepted node that is down may have lost its disk again, so
-    /// its replacement does not count as done.
+    /// Whether the node is up with its new data directory. An accepted node that is down may have lost its disk again,
+    /// so its replacement does not count as done.
     pub up: bool,
     /// The progress in each group that the node belongs to.
     pub groups: Vec<GroupReplacement>,
@@ -62,26 +62,26 @@ pub struct Replacement {
 pub struct GroupReplacement {
     /// The group's ID.
     pub group: GroupId,
-    /// The last step that the group has taken.
+    /// How far this group has progressed in replacing the member.
     pub step: ReplacementStep,
     /// The error that blocks the group's next step, if any.
     pub trouble: Option<GroupRefusal>,
 }
 
-/// The steps of a replacement in one group.
+/// The stages in which one group replaces a member that has a new data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplacementStep {
-    /// The group has committed no step yet.
+    /// The group has not yet committed the removal of the old member.
     Begun,
-    /// The old incarnation has been removed, and the new one still has to catch up.
+    /// The member with the old data directory has been removed, and its replacement still has to catch up.
     OldOut,
-    /// The new incarnation has the old one's role.
+    /// With its new data directory, the node has its old role in the group again.
     Done,
 }
 
 impl Replacement {
-    /// Whether the new incarnation is accepted, up, and restored to its role in every group.
+    /// Whether the node is accepted and up with its new data directory, and has its old role in every group.
     pub fn is_done(&self) -> bool {
         self.accepted
             && self.up
@@ -96,7 +96,7 @@ struct ReplaceRequest {
     incarnation: Option<Incarnation>,
 }
 
-pub(super) async fn handle_member(context: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_member_route(context: &Context<'_>) -> HttpResponse {
     let &Context { path_param: name, inbox, .. } = context;
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
@@ -152,7 +152,7 @@ pub(super) async fn advance_replacement(
                     members.incarnations.entry(node).or_insert(incarnation);
                 }
             }
-            groups.extend(advance_in_group(group, node, incarnation, members, inbox).await?);
+            groups.extend(replace_in_group(group, node, incarnation, members, inbox).await?);
         }
     }
     if is_first && !is_named {
@@ -162,7 +162,7 @@ pub(super) async fn advance_replacement(
     let mut accepted = identity.incarnation == Some(incarnation);
     let up = accepted && identity.up;
     if out && !accepted {
-        // Check again, because the old incarnation may have returned while the groups were updated.
+        // Check again, because the node may have returned with its old data directory while the groups were updated.
         choose(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
         identity_of(node, Some(incarnation), inbox).await?;
         accepted = true;
@@ -175,7 +175,7 @@ fn choose(
     wanted: Option<Incarnation>,
 ) -> Result<Incarnation, GroupRefusal> {
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
-    // The accepted incarnation is a candidate too, because some groups may still have to add it.
+    // The data directory that is already accepted may be chosen too, because some groups may still have to add it.
     let present = known.filter(|_| generation > 0 || identity.up);
     let reject = |reason, message, remedy: &str| {
         Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
@@ -212,8 +212,8 @@ fn no_replacement_error(node: NodeId) -> GroupRefusal {
     }
 }
 
-/// Advances the replacement in one group. Returns nothing if the node does not belong to that group.
-async fn advance_in_group(
+/// Advances the replacement of `node`'s data directory in one group. Returns `None` if `node` is not a member.
+async fn replace_in_group(
     group: GroupId,
     node: NodeId,
     incarnation: Incarnation,
@@ -249,7 +249,7 @@ fn current_step(members: &GroupMembers, node: NodeId, incarnation: Incarnation) 
     } else if is_stable && !members.voters_next.contains(&node) {
         ReplacementStep::Done
     } else if is_stable || members.voters.contains(&node) {
-        // The new incarnation votes only after the old one's removal was committed.
+        // The replacement becomes a voter only after the old member's removal was committed.
         ReplacementStep::OldOut
     } else {
         ReplacementStep::Begun

@@ -18,9 +18,11 @@ pub static ROUTES: &[Route] = &[
     get_route("/overview", Requires(ReadStatus), |call| {
         Box::pin(monitoring::handle_overview(call))
     })
-    .example(None),
-    get_route("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::handle_usage(call)))
-        .example(None),
+    .with_example(None),
+    get_route("/usage", Requires(ReadKeyNames), |call| {
+        Box::pin(monitoring::handle_keyspace_usage(call))
+    })
+    .with_example(None),
     get_route("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::handle_metrics(call))),
     get_route("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
     get_route("/readyz", Public, |call| Box::pin(monitoring::handle_readiness(call))),
@@ -32,19 +34,19 @@ pub static ROUTES: &[Route] = &[
     }),
     get_route("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
     get_route("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
-        .example(Some("/group/1")),
+        .with_example(Some("/group/1")),
     post_route("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
         Box::pin(cluster::handle_group(call))
     }),
     get_route("/member/<node>", Requires(ReadStatus), |call| {
-        Box::pin(replacement::handle_member(call))
+        Box::pin(replacement::handle_member_route(call))
     })
-    .example(Some("/member/n2")),
+    .with_example(Some("/member/n2")),
     post_route("/member/<node>", Requires(ChangeCluster), |call| {
-        Box::pin(replacement::handle_member(call))
+        Box::pin(replacement::handle_member_route(call))
     }),
     get_route("/users", Requires(ListUsers), |call| Box::pin(users::handle_users(call)))
-        .example(None),
+        .with_example(None),
     post_route("/users", Requires(EditUsers), |call| Box::pin(users::edit_users(call))),
     post_route("/reload", Requires(ManageNode), |call| Box::pin(users::handle_reload(call))),
 ];
@@ -80,12 +82,12 @@ const fn post_route(path: &'static str, permission: RouteAccess, handler: Handle
 }
 
 impl Route {
-    const fn example(self, example_path: Option<&'static str>) -> Self {
+    const fn with_example(self, example_path: Option<&'static str>) -> Self {
         Self { example_path, ..self }
     }
 
     /// Returns the path parameter, possibly empty, if `path` matches this route.
-    fn parameter<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('<') {
             Some((prefix, _)) => path.strip_prefix(prefix),
             None => (path == self.path).then_some(""),
@@ -121,7 +123,7 @@ impl<'a> RequestTarget<'a> {
     }
 
     pub(super) fn parameter(&self) -> &'a str {
-        ROUTES.iter().find_map(|route| route.parameter(self.path)).unwrap_or_default()
+        ROUTES.iter().find_map(|route| route.match_path(self.path)).unwrap_or_default()
     }
 
     pub(super) async fn dispatch(&self, context: &Context<'_>) -> HttpResponse {
@@ -144,6 +146,6 @@ impl<'a> RequestTarget<'a> {
     }
 
     fn route(&self, method: &str) -> Option<&'static Route> {
-        ROUTES.iter().find(|route| route.method == method && route.parameter(self.path).is_some())
+        ROUTES.iter().find(|route| route.method == method && route.match_path(self.path).is_some())
     }
 }

@@ -25,7 +25,7 @@ use sunstar_tls::NodeTls;
 
 use super::auth::handle_request;
 use super::cluster_header;
-use super::context::UsageUpdater;
+use super::context::HostStatsUpdater;
 use super::csrf::HostNames;
 use super::http::text;
 use super::poller::Poller;
@@ -54,19 +54,19 @@ pub struct Server {
     connections: flume::Sender<(TcpStream, ConnectionContext)>,
     /// Sends queries to core 0. Each open connection holds a clone, so the reference count tracks their number.
     inbox: Arc<QuerySender>,
-    update_usage: UsageUpdater,
+    update_host_stats: HostStatsUpdater,
     /// Whether the last connection exceeded the limit, so that the warning is logged only once.
-    is_refusing: Cell<bool>,
+    at_connection_limit: Cell<bool>,
 }
 
 struct ConnectionContext {
     cluster: ClusterId,
     address: SocketAddr,
     tls: Option<NodeTls>,
-    accepts_plain: bool,
+    accepts_plaintext: bool,
     hosts: HostNames,
     inbox: Arc<QuerySender>,
-    update_usage: UsageUpdater,
+    update_usage: HostStatsUpdater,
 }
 
 impl Server {
@@ -78,7 +78,7 @@ impl Server {
     pub fn start(
         cluster: ClusterId,
         inbox: QuerySender,
-        update_usage: fn(HostStats) -> HostStats,
+        update_host_stats: fn(HostStats) -> HostStats,
         allows_io_uring: bool,
     ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
@@ -90,31 +90,45 @@ impl Server {
             poller.run(&arrivals, |stream, visit| Box::pin(serve_connection(stream, visit)));
         })?;
         let inbox = Arc::new(inbox);
-        Ok(Self { cluster, connections, inbox, update_usage, is_refusing: Cell::new(false) })
+        Ok(Self {
+            cluster,
+            connections,
+            inbox,
+            update_host_stats,
+            at_connection_limit: Cell::new(false),
+        })
     }
 
-    /// Takes over a connection, or closes it if there are too many. Unless `accepts_plain`, only probes are answered
+    /// Takes over a connection, or closes it if there are too many. Unless `accepts_plaintext`, only probes are answered
     /// without TLS.
     pub fn serve(
         &self,
         stream: TcpStream,
         hosts: HostNames,
         tls: Option<NodeTls>,
-        accepts_plain: bool,
+        accepts_plaintext: bool,
     ) {
         if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
-            if !self.is_refusing.replace(true) {
+            if !self.at_connection_limit.replace(true) {
                 tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
             }
             return;
         }
-        self.is_refusing.set(false);
+        self.at_connection_limit.set(false);
         let Ok(address) = stream.peer_addr() else { return };
         // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
         _ = stream.set_nodelay(true);
-        let (cluster, inbox, update_usage) = (self.cluster, self.inbox.clone(), self.update_usage);
-        let visit =
-            ConnectionContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage };
+        let (cluster, inbox, update_usage) =
+            (self.cluster, self.inbox.clone(), self.update_host_stats);
+        let visit = ConnectionContext {
+            cluster,
+            address,
+            tls,
+            accepts_plaintext,
+            hosts,
+            inbox,
+            update_usage,
+        };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
@@ -164,18 +178,18 @@ async fn wake_periodically() {
 }
 
 async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ConnectionContext) {
-    let ConnectionContext { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } =
+    let ConnectionContext { cluster, address, tls, accepts_plaintext, hosts, inbox, update_usage } =
         &visit;
     let opening = with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()));
     let transport = match opening.await {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-            inbox.post(Query::HandshakeFailed);
+            inbox.send(Query::TlsHandshakeFailed);
             return tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         _ => return,
     };
-    let lacks_tls = transport.is_plain() && !accepts_plain;
+    let lacks_tls = transport.is_plain() && !accepts_plaintext;
     let has_request = &Cell::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
         has_request.set(true);
@@ -201,7 +215,7 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
             ),
         })
     });
-    // Scripts with `nc` close their sending half, and then wait for the answer.
+    // Allow half-closed connections: shell scripts that use `nc` stop sending before they read the response.
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
     match with_timeout(CONNECTION_TIMEOUT, served).await {
         Some(Err(error)) if is_hang_up(&error, has_request.get()) => {
@@ -231,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_connection_that_ends_at_once_sets_no_timer() {
-        // A timer would panic here, outside an executor.
+        // Creating a glommio timer outside an executor panics, so this passes only if none is created.
         future::block_on(with_periodic_wake(async {}));
     }
 

@@ -12,7 +12,7 @@ use sunstar_resp::validate_setting;
 
 use super::context::Context;
 use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, result_response, text};
-use super::query::{Detail, Query, query};
+use super::query::{Query, StatusDetail, query};
 use super::reload::UnappliedSetting;
 
 /// The body of `POST /users`.
@@ -48,7 +48,7 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
         Ok(UserOperation::Set { name, rules }) => {
             Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
         }
-        Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
+        Ok(UserOperation::Delete { name }) => Edit::DeleteUsers(vec![name.into()]),
         Ok(UserOperation::Configure { settings }) => {
             let source = query(context.inbox, Query::BackupSource).await;
             if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
@@ -92,10 +92,11 @@ pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpR
         Err(cause) => return reject(GroupError::Invalid, &cause, "nothing was changed"),
     };
     if query(inbox, Query::IsPasswordIgnored).await == Some(true) {
-        unchanged.push(UnappliedSetting::password());
+        unchanged.push(UnappliedSetting::password_ignored());
     }
     // The status query acts as a barrier: each core answers it only after applying the new settings.
-    let report = query(inbox, |responder| Query::Status { detail: Detail::None, responder }).await;
+    let report =
+        query(inbox, |responder| Query::Status { detail: StatusDetail::None, responder }).await;
     let body = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
     json(StatusCode::OK, body.as_ref())
 }

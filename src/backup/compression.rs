@@ -2,7 +2,7 @@
 
 use sunstar_base::checksum::crc32c;
 
-use crate::files::{Damage, FILE_BYTES_MAX, MAGIC};
+use crate::files::{FILE_BYTES_MAX, FileError, MAGIC};
 
 const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
@@ -25,16 +25,16 @@ pub fn compress_file(part: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// If it is damaged.
-pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
+pub fn decompress_file(file: Vec<u8>) -> Result<Vec<u8>, FileError> {
     let Some((body, checksum)) = file.split_last_chunk() else { return Ok(file) };
     let frame = body.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(&FORMAT_VERSION));
     let Some(frame) = frame else { return Ok(file) };
     if crc32c(body) != u32::from_le_bytes(*checksum) {
-        return Err(Damage::BadChecksum);
+        return Err(FileError::BadChecksum);
     }
     let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
     let length = length.filter(|&it| it <= FILE_BYTES_MAX).and_then(|it| usize::try_from(it).ok());
-    zstd::bulk::decompress(frame, length.ok_or(Damage::BadRecord)?).or(Err(Damage::BadRecord))
+    zstd::bulk::decompress(frame, length.ok_or(FileError::BadRecord)?).or(Err(FileError::BadRecord))
 }
 
 #[cfg(test)]
@@ -59,6 +59,6 @@ mod tests {
     #[test]
     fn a_part_that_would_be_too_long_is_refused_before_it_is_unpacked() {
         let file = compress_file(&vec![0; (16 << 20) + 1]);
-        assert_eq!(decompress_file(file), Err(Damage::BadRecord));
+        assert_eq!(decompress_file(file), Err(FileError::BadRecord));
     }
 }

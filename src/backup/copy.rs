@@ -9,7 +9,7 @@ use sunstar_wire::backup::{
 };
 
 use crate::cut::{ConsistentCut, CutFinder};
-use crate::files::{BackupIds, BackupWriter, Damage, FILE_TARGET_BYTES, RestorePoint, Verifier};
+use crate::files::{BackupIds, BackupWriter, FILE_TARGET_BYTES, FileError, RestorePoint, Verifier};
 use crate::io::{BackupError, BackupIo, Progress, Replica, Request, request_all};
 use crate::source_queue::SourceQueue;
 
@@ -26,7 +26,7 @@ pub struct Backup {
 #[derive(Default)]
 struct CopyTask {
     slots: VecDeque<Slot>,
-    /// The number of the next chunk of the first slot.
+    /// The sequence number of the next chunk to fetch for the slot being copied, the first in `slots`.
     next_chunk: u64,
 }
 
@@ -54,7 +54,7 @@ impl Backup {
     /// # Errors
     /// If the cluster or the store fails.
     pub fn add_point(&mut self, host: &mut dyn BackupIo) -> Result<RestorePoint, BackupError> {
-        let moment = self.cut_finder.find_cut(host)?;
+        let moment = self.cut_finder.find_consistent_cut(host)?;
         self.check_no_rollback(&moment)?;
         let copied = self.copy_slots(host, &moment);
         // Sync even after a transient failure, so that the copied data survives if the caller gives up.
@@ -67,7 +67,7 @@ impl Backup {
         {
             // Keep the pinned snapshot if a retry is possible, so that the retry copies only later changes.
             self.cut_finder
-                .retain_pins(host, u8::from(matches!(refusal, BackupError::Transient(_))));
+                .retain_snapshot_pins(host, u8::from(matches!(refusal, BackupError::Transient(_))));
             return Err(refusal);
         }
         let dates = Slot::all().zip(&moment.slot_sources).map(|(slot, holder)| (slot, holder.1));
@@ -75,18 +75,19 @@ impl Backup {
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
         self.flush(host)?;
         host.sync()?;
-        self.cut_finder.retain_pins(host, 1);
+        self.cut_finder.retain_snapshot_pins(host, 1);
         Ok(cut)
     }
 
-    /// Sets the users and settings for later restore points. The host must [`compress_file`](crate::compress_file) all further files.
+    /// Sets the users and settings for later restore points. The `BackupIo` implementation must
+    /// [`compress_file`](crate::compress_file) all further files.
     pub fn set_settings(&mut self, roster: &[u8]) {
         self.writer.push_settings(roster);
     }
 
     /// Lets the replicas free their pinned snapshots. A later restore point must copy every changed slot in full.
     pub fn finish(self, host: &mut dyn BackupIo) {
-        self.cut_finder.retain_pins(host, 0);
+        self.cut_finder.retain_snapshot_pins(host, 0);
     }
 
     /// Fails if a group's log index has decreased since the last consistent state. Those are linearizable, so the
@@ -108,7 +109,7 @@ impl Backup {
         host: &mut dyn BackupIo,
         cut: &ConsistentCut,
     ) -> Result<(), BackupError> {
-        let mut tasks = self.plan_tasks(cut);
+        let mut tasks = self.plan_copy_tasks(cut);
         let mut slots_left: usize = tasks.values().map(|task| task.slots.len()).sum();
         let (mut rotation, mut renewed) = (SourceQueue::default(), cut.time);
         tasks.keys().for_each(|&source| rotation.push_back(source));
@@ -143,13 +144,13 @@ impl Backup {
             let busiest_node_bytes = paced.values().copied().max().unwrap_or(0);
             let full_copy_bytes = paced.values().sum();
             host.progress(Progress { slots_left, full_copy_bytes, busiest_node_bytes })?;
-            self.renew_pins(host, &mut renewed);
+            self.renew_snapshot_pins(host, &mut renewed);
         }
         Ok(())
     }
 
     /// Returns the slots to copy from each replica, skipping groups whose content the backup already has.
-    fn plan_tasks(&self, cut: &ConsistentCut) -> VecMap<Replica, CopyTask> {
+    fn plan_copy_tasks(&self, cut: &ConsistentCut) -> VecMap<Replica, CopyTask> {
         let mut tasks: VecMap<Replica, CopyTask> = VecMap::new();
         for (slot, (source, _)) in Slot::all().zip(&cut.slot_sources) {
             tasks.entry(*source).or_default().slots.push_back(slot);
@@ -185,10 +186,10 @@ impl Backup {
     }
 
     /// Periodically renews the replicas' pinned snapshots, so that none expires during a long copy.
-    fn renew_pins(&self, host: &mut dyn BackupIo, renewed: &mut WallTime) {
+    fn renew_snapshot_pins(&self, host: &mut dyn BackupIo, renewed: &mut WallTime) {
         if host.now().0.abs_diff(renewed.0) > SNAPSHOT_LIFETIME.0 / 8 {
             *renewed = host.now();
-            self.cut_finder.retain_pins(host, u8::MAX);
+            self.cut_finder.retain_snapshot_pins(host, u8::MAX);
         }
     }
 
@@ -199,7 +200,7 @@ impl Backup {
 }
 
 /// Builds a fatal error for a corrupt chunk. Frames have checksums, so the replica's memory is bad and retries would fail.
-fn corruption_error(source: Replica, damage: &Damage) -> BackupError {
+fn corruption_error(source: Replica, damage: &FileError) -> BackupError {
     let cause = source.transient_error(damage);
     BackupError::Fatal(format!("{cause}; restart that node, then run the command again"))
 }

@@ -18,7 +18,7 @@
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
-use sunstar_wire::backup::{BackupStep, PAUSE_MAX, PinInfo};
+use sunstar_wire::backup::{BackupStep, PAUSE_MAX, PinnedSnapshotInfo};
 use sunstar_wire::map::ClusterView;
 
 use crate::io::{BackupError, BackupIo, Replica, Request, request_all};
@@ -27,7 +27,7 @@ use crate::io::{BackupError, BackupIo, Replica, Request, request_all};
 const WRITE_PAUSE_MIN: Micros = Micros::from_millis(100);
 
 /// The longest time for which a write pause is renewed.
-const RENEWED_PAUSE_MAX: Micros = Micros::from_secs(8);
+const RENEWED_WRITE_PAUSE_MAX: Micros = Micros::from_secs(8);
 
 /// The most attempts to pin consistent snapshots within one write pause.
 const PIN_ATTEMPTS_MAX: usize = 32;
@@ -38,7 +38,7 @@ const SOURCE_TIMEOUT: Micros = Micros::from_secs(2);
 /// A consistent state of the cluster, as snapshots pinned on the source replicas.
 pub(crate) struct ConsistentCut {
     pub(crate) time: WallTime,
-    pub(crate) snapshots: VecMap<Replica, PinInfo>,
+    pub(crate) snapshots: VecMap<Replica, PinnedSnapshotInfo>,
     /// For each slot, the replica that has its data, and the offset that converts its expiry times to wall-clock time.
     pub(crate) slot_sources: Vec<(Replica, i64)>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct ConsistentCut {
 pub(crate) struct CutFinder {
     backup_id: u64,
     /// The node that each group is copied from, and the time since which that node has been failing.
-    sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
+    source_nodes: VecMap<GroupId, (NodeId, Option<WallTime>)>,
     write_pause_limit: Micros,
     renews_write_pause: bool,
 }
@@ -55,13 +55,13 @@ impl CutFinder {
     pub(crate) const fn new(backup_id: u64) -> Self {
         Self {
             backup_id,
-            sources: VecMap::new(),
+            source_nodes: VecMap::new(),
             write_pause_limit: WRITE_PAUSE_MIN,
             renews_write_pause: false,
         }
     }
 
-    pub(crate) fn find_cut(
+    pub(crate) fn find_consistent_cut(
         &mut self,
         host: &mut dyn BackupIo,
     ) -> Result<ConsistentCut, BackupError> {
@@ -85,7 +85,7 @@ impl CutFinder {
     }
 
     /// Asks the source replicas to keep only their newest `count` snapshots. If a request is lost, they expire later.
-    pub(crate) fn retain_pins(&self, host: &mut dyn BackupIo, count: u8) {
+    pub(crate) fn retain_snapshot_pins(&self, host: &mut dyn BackupIo, count: u8) {
         let sources: Vec<_> = self.source_replicas().collect();
         request_all(host, &sources, |_| {
             Request::Backup(self.backup_id, BackupStep::KeepSnapshots { count })
@@ -93,7 +93,7 @@ impl CutFinder {
     }
 
     fn source_replicas(&self) -> impl Iterator<Item = Replica> {
-        self.sources.iter().map(|(&group, &(node, _))| Replica { group, node })
+        self.source_nodes.iter().map(|(&group, &(node, _))| Replica { group, node })
     }
 
     /// Returns the replicas to copy from, and a superset whose writes must be paused. All have just answered a read, so
@@ -105,7 +105,7 @@ impl CutFinder {
     ) -> Result<(Vec<Replica>, Vec<Replica>), BackupError> {
         let members: VecMap<_, _> = map.groups.iter().map(|it| (it.group, &it.members)).collect();
         let owners: VecSet<_> = map.slots.iter().map(|run| run.group).collect();
-        self.sources
+        self.source_nodes
             .retain(|group, (node, _)| members.get(group).is_some_and(|it| it.contains(node)));
         let mut candidates: Vec<_> = self.source_replicas().collect();
         for view in &map.groups {
@@ -130,11 +130,11 @@ impl CutFinder {
         failure.map_or(Ok((sources, paused)), Err)
     }
 
-    /// Picks a group's source among its responding replicas `up`. Returns `None` if there is none, or while waiting for
-    /// the previous source.
+    /// Picks the replica to copy a group from, among the responding replicas `up`. Returns `None` if there is none, or
+    /// while waiting for the previously used replica to recover.
     fn choose_source(&mut self, now: WallTime, up: &[Replica]) -> Option<Replica> {
         let Replica { group, node: first } = *up.first()?;
-        let (node, failing) = self.sources.entry(group).or_insert((first, None));
+        let (node, failing) = self.source_nodes.entry(group).or_insert((first, None));
         if !up.iter().any(|replica| replica.node == *node) {
             if now.0.abs_diff(failing.get_or_insert(now).0) < SOURCE_TIMEOUT.0 {
                 return None;
@@ -145,20 +145,20 @@ impl CutFinder {
         Some(Replica { group, node: *node })
     }
 
-    /// Pins consistent snapshots during a write pause that the host keeps renewing.
+    /// Makes the replicas hold mutually consistent snapshots, while `host` keeps extending a pause of their writes.
     fn pin_snapshots_in_long_pause(
         &mut self,
         host: &mut dyn BackupIo,
         sources: &[Replica],
         paused: &[Replica],
-    ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
+    ) -> Result<(WallTime, VecMap<Replica, PinnedSnapshotInfo>), BackupError> {
         // Renew the write pause under another ID. With the backup's own ID, a renewal would replace its snapshot request.
         let renewer = !self.backup_id;
         let renewal =
             Request::Backup(renewer, BackupStep::PinSnapshot { proposal_pause: PAUSE_MAX });
         let renewals: Vec<_> = paused.iter().map(|&replica| (replica, renewal.clone())).collect();
-        let until = WallTime(host.now().0 + RENEWED_PAUSE_MAX.0);
-        host.repeat(&renewals, RENEWED_PAUSE_MAX);
+        let until = WallTime(host.now().0 + RENEWED_WRITE_PAUSE_MAX.0);
+        host.repeat(&renewals, RENEWED_WRITE_PAUSE_MAX);
         let collected = self.pin_until_consistent(host, sources, paused, Some(until));
         host.repeat(&[], Micros(0));
         request_all(host, paused, |_| {
@@ -174,7 +174,7 @@ impl CutFinder {
         sources: &[Replica],
         paused: &[Replica],
         renewed_until: Option<WallTime>,
-    ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
+    ) -> Result<(WallTime, VecMap<Replica, PinnedSnapshotInfo>), BackupError> {
         let (mut targets, started) = (paused, host.now());
         let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.write_pause_limit };
         for _ in 0..PIN_ATTEMPTS_MAX {
@@ -218,12 +218,12 @@ impl CutFinder {
         host: &mut dyn BackupIo,
         replicas: &[Replica],
         proposal_pause: Micros,
-    ) -> Result<VecMap<Replica, PinInfo>, BackupError> {
+    ) -> Result<VecMap<Replica, PinnedSnapshotInfo>, BackupError> {
         let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { proposal_pause });
         let mut pins = VecMap::new();
         for (response, &replica) in request_all(host, replicas, pin).into_iter().zip(replicas) {
-            let image =
-                PinInfo::parse(&response?.value).map_err(|error| replica.transient_error(error))?;
+            let image = PinnedSnapshotInfo::parse(&response?.value)
+                .map_err(|error| replica.transient_error(error))?;
             pins.insert(replica, image);
         }
         Ok(pins)
@@ -237,7 +237,7 @@ impl CutFinder {
 /// overlooked. `has_all_groups`: there is a snapshot of each group in a map, and none of them has seen a newer map,
 /// under which it could have given a slot to some other group.
 pub(crate) fn locate_slots(
-    pins: &VecMap<Replica, PinInfo>,
+    pins: &VecMap<Replica, PinnedSnapshotInfo>,
     has_all_groups: bool,
 ) -> Result<Vec<(Replica, i64)>, BackupError> {
     let mut holders = vec![None; SLOT_COUNT.into()];

@@ -79,13 +79,13 @@ impl BackupFile<'_> {
     ///
     /// # Errors
     /// If these are not the bytes that had `checksum`.
-    pub fn reread_chunks(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, Damage> {
-        let (body, _) = bytes.split_last_chunk::<4>().ok_or(Damage::BadMagic)?;
+    pub fn reread_chunks(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, FileError> {
+        let (body, _) = bytes.split_last_chunk::<4>().ok_or(FileError::BadMagic)?;
         if crc32c(body) != checksum {
-            return Err(Damage::BadChecksum);
+            return Err(FileError::BadChecksum);
         }
         let (mut fields, mut pieces) =
-            (FieldReader(body.get(HEADER_BYTES..).ok_or(Damage::BadMagic)?), Vec::new());
+            (FieldReader(body.get(HEADER_BYTES..).ok_or(FileError::BadMagic)?), Vec::new());
         while !fields.0.is_empty() {
             if let (KIND_CHUNK, piece) = (fields.u8()?, fields.blob()?) {
                 pieces.push((PieceSummary::parse(piece)?.slot, piece));
@@ -97,7 +97,7 @@ impl BackupFile<'_> {
 
 /// Why a backup file is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum FileError {
     /// The file's checksum does not match: bytes were changed, added or lost.
     #[error("its checksum does not match")]
     BadChecksum,
@@ -124,7 +124,7 @@ pub enum Damage {
     BadRestorePoint(u64),
 }
 
-impl From<WireError> for Damage {
+impl From<WireError> for FileError {
     fn from(_: WireError) -> Self {
         Self::BadRecord
     }
@@ -137,7 +137,7 @@ pub struct Verifier {
     file_count: u64,
     /// The checksum of the last file.
     checksum: u32,
-    /// A summary of each slot's last chunk. Its `put_hash` is the total over all chunks of that copy of the slot.
+    /// A summary of each slot's last chunk. Its `written_entries_hash` is the total over all chunks of that copy of the slot.
     slot_summaries: Vec<Option<PieceSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
@@ -172,7 +172,7 @@ impl Verifier {
     ///
     /// # Errors
     /// If the file is damaged. The verifier must not be used afterwards.
-    pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<BackupFile<'a>, Damage> {
+    pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<BackupFile<'a>, FileError> {
         let mut fields = self.verify_header(bytes)?;
         let mut part = BackupFile::default();
         while !fields.0.is_empty() {
@@ -182,7 +182,7 @@ impl Verifier {
                 (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
                     self.add_restore_point(part.restore_point.insert(RestorePoint::parse(cut)?))?;
                 }
-                _ => return Err(Damage::BadRecord),
+                _ => return Err(FileError::BadRecord),
             }
         }
         Ok(BackupFile { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
@@ -203,21 +203,21 @@ impl Verifier {
     }
 
     /// Checks header and checksum, and returns the records.
-    fn verify_header<'a>(&mut self, bytes: &'a [u8]) -> Result<FieldReader<'a>, Damage> {
-        let (body, checksum) = bytes.split_last_chunk().ok_or(Damage::BadMagic)?;
-        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(Damage::BadMagic)?);
+    fn verify_header<'a>(&mut self, bytes: &'a [u8]) -> Result<FieldReader<'a>, FileError> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(FileError::BadMagic)?;
+        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(FileError::BadMagic)?);
         let checksum = u32::from_le_bytes(*checksum);
         if crc32c(body) != checksum {
-            return Err(Damage::BadChecksum);
+            return Err(FileError::BadChecksum);
         }
         let format = fields.u32()?;
         if format != FORMAT_VERSION {
-            return Err(Damage::UnknownFormat(format));
+            return Err(FileError::UnknownFormat(format));
         }
         let identity = BackupIds { backup_id: fields.u64()?, cluster: ClusterId(fields.u64()?) };
         let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
         if !follows || self.file_count > 0 && identity != self.identity {
-            return Err(Damage::OutOfSequence);
+            return Err(FileError::OutOfSequence);
         }
         (self.identity, self.file_count, self.checksum) = (identity, self.file_count + 1, checksum);
         Ok(fields)
@@ -235,13 +235,14 @@ impl Verifier {
     }
 
     /// Verifies and records a slot's next chunk. Changes nothing on failure.
-    fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+    fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, FileError> {
         let mut piece = PieceSummary::parse(bytes)?;
         let PieceSummary { slot, sequence, old_hash, new_hash, .. } = piece;
         let follows = match self.slot_summaries[slot.position()] {
             _ if sequence == 0 => old_hash == 0 || old_hash == self.content_hash(slot),
             Some(last) => {
-                piece.put_hash = piece.put_hash.wrapping_add(last.put_hash);
+                piece.written_entries_hash =
+                    piece.written_entries_hash.wrapping_add(last.written_entries_hash);
                 !last.ends_round
                     && (last.sequence + 1, last.old_hash, last.new_hash)
                         == (sequence, old_hash, new_hash)
@@ -249,8 +250,8 @@ impl Verifier {
             None => false,
         };
         // Check the final hash only for a full copy. After an incremental one, that would require rebuilding the slot.
-        if !follows || piece.ends_round && old_hash == 0 && piece.put_hash != new_hash {
-            return Err(Damage::InconsistentSlot(slot));
+        if !follows || piece.ends_round && old_hash == 0 && piece.written_entries_hash != new_hash {
+            return Err(FileError::InconsistentSlot(slot));
         }
         self.restore_marker.apply_chunk(slot, bytes)?;
         self.slot_summaries[slot.position()] = Some(piece);
@@ -258,7 +259,7 @@ impl Verifier {
     }
 
     /// Verifies and records a restore point. Changes nothing on failure.
-    fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), Damage> {
+    fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), FileError> {
         let (number, time) = self.last_restore_point;
         let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.ends_round);
         if !is_whole
@@ -266,7 +267,7 @@ impl Verifier {
             || cut.time <= time
             || cut.content_hash != self.total_hash()
         {
-            return Err(Damage::BadRestorePoint(cut.number));
+            return Err(FileError::BadRestorePoint(cut.number));
         }
         self.last_restore_point = (cut.number, cut.time);
         Ok(())
@@ -289,7 +290,7 @@ impl RestorePoint {
 
 /// Builds the next file of a backup.
 pub(crate) struct BackupWriter {
-    /// The backup's verified state, including the records not yet sealed into a file.
+    /// Checks and tracks everything written to the backup, including the records still buffered for the next file.
     verifier: Verifier,
     buffer: Vec<u8>,
 }
@@ -307,7 +308,7 @@ impl BackupWriter {
         self.buffer.len()
     }
 
-    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, FileError> {
         let piece = self.verifier.add_chunk(bytes)?;
         self.buffer.push(KIND_CHUNK);
         push_blob(&mut self.buffer, bytes);
@@ -324,7 +325,7 @@ impl BackupWriter {
         &mut self,
         time: WallTime,
         expiry_offsets: SlotOffsets,
-    ) -> Result<RestorePoint, Damage> {
+    ) -> Result<RestorePoint, FileError> {
         let (number, last) = self.verifier.last_restore_point;
         // Force increasing times, because the clock may have been set back.
         let time = time.max(WallTime(last.0.saturating_add(1)));

@@ -32,7 +32,8 @@ pub trait BackupIo {
     }
 
     /// Resends `requests` several times a second, even during other requests, until `limit` has passed or this is
-    /// called again. Responses are ignored. With the no-op default, slow commands prevent a consistent cut.
+    /// called again. Responses are ignored. With the no-op default, slow commands keep the backup from capturing a
+    /// consistent cluster state.
     fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
         let _ = (requests, limit);
     }
@@ -69,7 +70,7 @@ pub enum BackupError {
     /// A temporary failure. A retry may succeed, and keeps the data already copied.
     #[error("{0}")]
     Transient(String),
-    /// The [`Backup`](super::Backup) must not be used again.
+    /// A permanent failure, after which the [`Backup`](super::Backup) must not be used again.
     #[error("{0}")]
     Fatal(String),
 }
@@ -77,7 +78,7 @@ pub enum BackupError {
 /// A progress report of a running backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Slots that are not up to date yet.
+    /// The number of slots that the backup has yet to bring up to date.
     pub slots_left: usize,
     /// The bytes of full slot copies received since the last report; 0 if a source replica forbids throttling.
     pub full_copy_bytes: usize,
@@ -100,7 +101,7 @@ impl Replica {
     }
 }
 
-/// A request to a replica.
+/// A request that the backup client sends to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A linearizable read, sent only to learn the log index at which it is served.
@@ -117,7 +118,7 @@ impl Request {
                 BackupRequest { request, group, backup_id, step }.encode(out);
             }
             Self::Read => {
-                // The key is arbitrary, because even a `WrongSlot` response carries the log index.
+                // Read any key: only the log index is needed, and even a `WrongSlot` response carries it.
                 let mut builder = RequestBuilder::new();
                 builder.push_get(b"sunstar:backup");
                 builder.encode_read(request, group, out);

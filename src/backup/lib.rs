@@ -27,7 +27,7 @@ mod tests;
 pub use compression::{compress_file, decompress_file};
 pub use copy::Backup;
 pub use files::{
-    BackupFile, BackupIds, Damage, FILE_BYTES_MAX, RestorePoint, Verifier, file_name,
+    BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, Verifier, file_name,
     parse_file_number,
 };
 pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, Replica, Request, Response};

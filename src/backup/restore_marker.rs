@@ -2,7 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_kv::PieceError;
-use sunstar_store::transfer::{Change, Piece};
+use sunstar_store::transfer::{EntryChange, Piece};
 
 /// The key that marks an unfinished restore. Its value starts with the ID of the backup being restored.
 pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
@@ -19,7 +19,7 @@ impl RestoreMarkerTracker {
         !self.marked_databases.is_empty()
     }
 
-    /// Updates the tracked state of the marker key from the next chunk of `slot`.
+    /// Scans the next chunk of `slot` for changes to the key that marks an unfinished restore.
     pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), PieceError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());
@@ -29,11 +29,11 @@ impl RestoreMarkerTracker {
             self.marked_databases.clear();
         }
         for change in piece.changes() {
-            let (Change::Put { name, .. } | Change::Remove { name }) = change;
-            if name.key == RESTORE_MARKER && !name.is_record {
+            let (EntryChange::Put { name, .. } | EntryChange::Remove { name }) = change;
+            if name.key == RESTORE_MARKER && !name.is_internal {
                 self.marked_databases.retain(|&it| it != name.database);
                 self.marked_databases
-                    .extend(matches!(change, Change::Put { .. }).then_some(name.database));
+                    .extend(matches!(change, EntryChange::Put { .. }).then_some(name.database));
             }
         }
         Ok(())

@@ -19,12 +19,12 @@ const GROUPS_PER_NODE_MAX: usize = 4;
 pub(crate) struct SourceQueue(VecMap<NodeId, VecDeque<Replica>>);
 
 impl SourceQueue {
-    /// Queues a source behind the others of its node.
+    /// Queues a replica to copy from, behind the other replicas on the same node.
     pub(crate) fn push_back(&mut self, source: Replica) {
         self.0.entry(source.node).or_default().push_back(source);
     }
 
-    /// Queues a source first on its node, so that the next round fetches from it again.
+    /// Puts a replica at the front of its node's queue, so that the next round fetches from it again.
     pub(crate) fn push_front(&mut self, source: Replica) {
         self.0.entry(source.node).or_default().push_front(source);
     }

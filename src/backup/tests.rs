@@ -5,11 +5,11 @@ use sunstar_base::{
     hex_dump,
 };
 use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotPieces};
-use sunstar_wire::backup::{PinInfo, SlotOffsets};
+use sunstar_wire::backup::{PinnedSnapshotInfo, SlotOffsets};
 
 use crate::cut::locate_slots;
 use crate::files::BackupWriter;
-use crate::{BackupFile, BackupIds, Damage, Replica, Verifier};
+use crate::{BackupFile, BackupIds, FileError, Replica, Verifier};
 
 fn test_slot() -> Slot {
     Slot::of_key(b"a")
@@ -90,9 +90,9 @@ fn every_flipped_byte_truncation_and_misplaced_part_is_refused() {
         assert!(chain.read(&flipped).is_err(), "flipped at {at}");
         assert!(chain.read(&first[..at]).is_err(), "truncated at {at}");
     }
-    assert_eq!(chain.read(&second).err(), Some(Damage::OutOfSequence));
+    assert_eq!(chain.read(&second).err(), Some(FileError::OutOfSequence));
     chain.read(&first).unwrap();
-    assert_eq!(chain.read(&backup_files(2)[1]).err(), Some(Damage::OutOfSequence));
+    assert_eq!(chain.read(&backup_files(2)[1]).err(), Some(FileError::OutOfSequence));
 }
 
 #[test]
@@ -100,14 +100,17 @@ fn rereading_a_changed_backup_file_fails() {
     let [first, _] = backup_files(1);
     let BackupFile { chunks, checksum, .. } = Verifier::default().read(&first).unwrap();
     assert_eq!(BackupFile::reread_chunks(&first, checksum), Ok(chunks));
-    assert_eq!(BackupFile::reread_chunks(&backup_files(2)[0], checksum), Err(Damage::BadChecksum));
+    assert_eq!(
+        BackupFile::reread_chunks(&backup_files(2)[0], checksum),
+        Err(FileError::BadChecksum)
+    );
 }
 
 #[test]
 fn inconsistent_chunks_are_not_written() {
     let mut writer = BackupWriter::new(Verifier::default());
     let ([whole, changes], unfit) =
-        (full_and_incremental_chunks(1), Err(Damage::InconsistentSlot(test_slot())));
+        (full_and_incremental_chunks(1), Err(FileError::InconsistentSlot(test_slot())));
     assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
     let mut altered = full_and_incremental_chunks(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
@@ -115,7 +118,7 @@ fn inconsistent_chunks_are_not_written() {
     writer.push_chunk(&whole[0]).unwrap();
     assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
     let too_early = writer.push_restore_point(WallTime(1), SlotOffsets::default());
-    assert_eq!(too_early, Err(Damage::BadRestorePoint(1)));
+    assert_eq!(too_early, Err(FileError::BadRestorePoint(1)));
     for piece in whole.iter().chain(&changes) {
         writer.push_chunk(piece).unwrap();
     }
@@ -127,10 +130,10 @@ fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
     let one: SlotOffsets = [(test_slot(), 0)].into_iter().collect();
     let served_slots =
         Slot::all().filter(|&other| other != test_slot()).map(|other| (other, 0)).collect();
-    let rest = PinInfo { served_slots, ..PinInfo::default() };
-    let owner = PinInfo { served_slots: one.clone(), ..PinInfo::default() };
-    let froze = PinInfo { frozen_slots: one, ..PinInfo::default() };
-    let holder = |pins: &[&PinInfo], has_all_groups| {
+    let rest = PinnedSnapshotInfo { served_slots, ..PinnedSnapshotInfo::default() };
+    let owner = PinnedSnapshotInfo { served_slots: one.clone(), ..PinnedSnapshotInfo::default() };
+    let froze = PinnedSnapshotInfo { frozen_slots: one, ..PinnedSnapshotInfo::default() };
+    let holder = |pins: &[&PinnedSnapshotInfo], has_all_groups| {
         let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
         let pins: VecMap<_, _> = replicas.zip(pins.iter().copied().cloned()).collect();
         locate_slots(&pins, has_all_groups).ok().map(|all| all[test_slot().position()].0.group.0)

@@ -13,7 +13,7 @@ pub enum Change {
         /// unknown.
         by: Option<(GroupId, Index, u32)>,
     },
-    /// Any key may have changed without being reported individually.
+    /// Invalidates all keys, because any of them may have changed without an individual notification.
     Any,
     /// Reporting of a group's key changes has started or stopped.
     Group {

@@ -19,10 +19,11 @@ impl ClusterVersion {
     /// Version 3 adds users, backup restores, collections, databases and scripts.
     pub const THIRD: Self = Self(3);
 
-    /// Version 4 meters commands, and rolls them back when they exceed a limit.
+    /// Version 4 counts the work of commands, and rolls them back when they exceed a limit.
     pub const FOURTH: Self = Self(4);
 
-    /// Version 5 makes commits infallible, and accounts for all memory and work of a command.
+    /// Version 5 ensures that a committed transaction's writes cannot fail, and accounts for all memory and work of a
+    /// command.
     pub const FIFTH: Self = Self(5);
 
     /// Version 6 bases bootstrap, eviction and backup retention on state stored in the cluster.

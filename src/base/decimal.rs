@@ -5,7 +5,7 @@
 pub struct Decimal {
     /// The buffer for the sign and digits, filled from the end.
     text: [u8; Self::LENGTH_MAX],
-    /// Where the text begins.
+    /// The offset in `text` of the sign or first digit.
     start: usize,
 }
 

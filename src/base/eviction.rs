@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::settings::ClusterSettings;
 
-/// The prefix of a read that must not update its keys' access statistics (`CLIENT NO-TOUCH`).
+/// The marker argument before a read command that must not update its keys' access statistics (`CLIENT NO-TOUCH`).
 pub const UNTOUCHED: &[u8] = b"UNTOUCHED";
 
 /// The order in which keys are evicted.

@@ -7,7 +7,7 @@
 //! The work is linear in the lengths of pattern and text, with one exception: a segment between two stars that has a
 //! `?` or a set may cost a pass over the text for every 64 of its tokens.
 
-/// The maximum number of steps that [`matches_metered`] reports per callback.
+/// The maximum work, in matching steps, that [`matches_metered`] passes to its cost callback at once.
 const STEPS_PER_CALLBACK: usize = 4_096;
 
 /// The step budget per text position for the naive search, on top of `NAIVE_STEPS_BASE`. The naive search needs no
@@ -15,7 +15,7 @@ const STEPS_PER_CALLBACK: usize = 4_096;
 const NAIVE_STEPS_PER_BYTE: usize = 3;
 const NAIVE_STEPS_BASE: usize = 256;
 
-/// The steps charged for adding a character class to the 256-entry lookup table.
+/// The work, in matching steps, counted for adding a character class to the 256-entry lookup table.
 const CLASS_TABLE_COST: usize = 256;
 
 /// Whether all of `text` matches `pattern`.
@@ -50,10 +50,10 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// The initial budget in steps, equivalent to some tens of milliseconds.
+    /// The initial work limit for glob matching, in steps; equivalent to some tens of milliseconds of CPU time.
     pub const STEPS: u64 = 1 << 25;
 
-    /// The fixed cost of one match attempt, in steps.
+    /// The steps deducted from the work budget for every glob match, however short.
     const BASE_MATCH_COST: u64 = 4;
 
     /// Like [`matches()`], but returns `None` and empties the budget if the match exceeds it.
@@ -88,22 +88,22 @@ enum Token {
 
 /// The pattern tokens between two stars.
 #[derive(Clone, Copy)]
-struct Segment<'a> {
+struct PatternSegment<'a> {
     pattern: &'a [u8],
-    /// The number of tokens, and thus of text bytes that the segment matches.
-    width: usize,
+    /// The number of text bytes that this star-free part of the pattern matches: one per token.
+    match_len: usize,
     is_literal: bool,
 }
 
-/// The error returned when the metering callback aborts the match.
+/// The error returned when the callback that counts a glob match's work aborts the match.
 struct MatchAborted;
 
-/// The result of a matching step, unless the metering callback aborted it.
+/// The result of part of a glob match; `Err` if the callback that counts the work aborted the match.
 type Metered<T> = Result<T, MatchAborted>;
 
 struct Matcher<'a, F> {
     report_steps: &'a mut F,
-    /// The steps not yet passed to `report_steps`; below [`STEPS_PER_CALLBACK`] between calls of `charge_steps`.
+    /// The matching work not yet passed to `report_steps`; below [`STEPS_PER_CALLBACK`] outside `charge_steps`.
     unreported_steps: usize,
 }
 
@@ -127,25 +127,25 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
                 return Ok(false);
             };
             if pattern.is_empty() {
-                return Ok(self.match_prefix(segment, &text[text.len() - segment.width..])?.0);
+                return Ok(self.match_prefix(segment, &text[text.len() - segment.match_len..])?.0);
             }
             let Some(offset) = self.find(segment, text)? else { return Ok(false) };
-            text = &text[offset + segment.width..];
+            text = &text[offset + segment.match_len..];
         }
     }
 
-    /// Consumes the pattern's next segment. Returns `None` if it has more than `width_max` tokens.
+    /// Consumes the pattern up to its next `*`. Returns `None` if that part has more than `width_max` tokens.
     fn next_segment<'p>(
         &mut self,
         pattern: &mut &'p [u8],
         width_max: usize,
-    ) -> Metered<Option<Segment<'p>>> {
-        let mut segment = Segment { pattern, width: 0, is_literal: true };
+    ) -> Metered<Option<PatternSegment<'p>>> {
+        let mut segment = PatternSegment { pattern, match_len: 0, is_literal: true };
         while let Some(token) = self.next_token(pattern)? {
-            if segment.width == width_max {
+            if segment.match_len == width_max {
                 return Ok(None);
             }
-            segment.width += 1;
+            segment.match_len += 1;
             segment.is_literal &= matches!(token, Token::Byte(_));
         }
         segment.pattern = &segment.pattern[..segment.pattern.len() - pattern.len()];
@@ -188,9 +188,9 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Returns whether `segment` matches a prefix of `text`, and how many pattern bytes were read. `text` must be long
     /// enough.
-    fn match_prefix(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<(bool, usize)> {
+    fn match_prefix(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<(bool, usize)> {
         let mut source = segment.pattern;
-        for &byte in &text[..segment.width] {
+        for &byte in &text[..segment.match_len] {
             if self.next_token(&mut source)?.is_some_and(|token| !token.matches(byte)) {
                 return Ok((false, segment.pattern.len() - source.len()));
             }
@@ -198,10 +198,10 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         Ok((true, segment.pattern.len()))
     }
 
-    /// Finds the leftmost match of a non-empty segment. `text` must be at least as long as the segment.
-    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
+    /// Finds the leftmost match of a non-empty, star-free part of the pattern. `text` must be at least as long.
+    fn find(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<Option<usize>> {
         let mut steps = 0;
-        for offset in 0..=text.len() - segment.width {
+        for offset in 0..=text.len() - segment.match_len {
             let rest = &text[offset..];
             if steps > NAIVE_STEPS_BASE + NAIVE_STEPS_PER_BYTE * offset {
                 let found = if segment.is_literal {
@@ -220,10 +220,10 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds a literal segment. Source: Knuth, Morris and Pratt, "Fast pattern matching in strings".
-    fn find_literal(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
-        let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.width));
+    fn find_literal(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<Option<usize>> {
+        let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.match_len));
         // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
-        let mut borders = Vec::with_capacity(segment.width);
+        let mut borders = Vec::with_capacity(segment.match_len);
         while let Some(Token::Byte(byte)) = self.next_token(&mut source)? {
             let border = match borders.last() {
                 Some(&last) => self.kmp_step(&wanted, &borders, last, byte)?,
@@ -260,10 +260,14 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
     }
 
-    /// Finds a segment by filtering a window of positions, 64 tokens at a time. The window doubles, so an early match
-    /// is cheap.
-    fn find_bit_parallel(&mut self, segment: Segment<'_>, text: &[u8]) -> Metered<Option<usize>> {
-        let (places, mut first) = (text.len() - segment.width + 1, 0);
+    /// Finds a star-free part of the pattern by ruling out start positions in a window, 64 tokens at a time. The window
+    /// doubles, so an early match is cheap.
+    fn find_bit_parallel(
+        &mut self,
+        segment: PatternSegment<'_>,
+        text: &[u8],
+    ) -> Metered<Option<usize>> {
+        let (places, mut first) = (text.len() - segment.match_len + 1, 0);
         while first < places {
             let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
             let (mut source, mut offset) = (segment.pattern, first);
@@ -345,7 +349,7 @@ impl Token {
 struct ByteSet([u64; 4]);
 
 impl ByteSet {
-    /// Adds `first..=last`.
+    /// Adds the byte values `first..=last` to the set.
     fn insert(&mut self, first: u8, last: u8) {
         for word in first / 64..=last / 64 {
             let (low, high) = (first.saturating_sub(word * 64), (last - word * 64).min(63));

@@ -95,16 +95,16 @@ impl Index {
 }
 
 impl GroupId {
-    /// The number of low ID bits that identify the group. The high bits hold the lane number.
+    /// The low ID bits that identify the group. The high bits select a lane (one of the group's parallel Raft logs).
     const GROUP_BITS: u32 = 20;
 
-    /// The exclusive upper bound of base group IDs, whose lane number is 0.
+    /// The exclusive upper bound of base group IDs. IDs from here on denote the extra Raft logs of multi-leader groups.
     pub const END: Self = Self(1 << Self::GROUP_BITS);
 
     /// The maximum number of lanes (parallel Raft logs) per group that IDs can represent.
     pub const LANES_MAX: u16 = 1 << (u32::BITS - Self::GROUP_BITS);
 
-    /// Returns the ID of the group that this lane belongs to. A base group returns itself.
+    /// Returns the ID of the group that owns this lane (one of its parallel Raft logs). A group ID maps to itself.
     #[must_use]
     pub const fn base(self) -> Self {
         Self(self.0 & (Self::END.0 - 1))
@@ -115,7 +115,8 @@ impl GroupId {
         self.0 >> Self::GROUP_BITS
     }
 
-    /// Returns the ID of this group's lane number `lane`. Lane IDs ascend with their numbers, above all base group IDs.
+    /// Returns the ID of this group's parallel Raft log number `lane`. Lane IDs ascend with their numbers, above all
+    /// base group IDs.
     ///
     /// # Panics
     /// If `lane` is not below `LANES_MAX`.

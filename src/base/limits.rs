@@ -60,7 +60,7 @@ pub const ANNEX_MAX: usize = 14 << 20;
 /// The maximum bytes of the user table: about 5,000 users with one password and a few rules each.
 pub const USER_TABLE_MAX: usize = 1 << 20;
 
-/// The maximum bytes of a change's author in the epoch history.
+/// The maximum length in bytes of the author's name that the shard map history records for a change.
 pub const AUTHOR_MAX: usize = 128;
 
 /// The maximum number of nodes in a cluster.

@@ -5,10 +5,10 @@
 use super::checksum::crc32c;
 use super::slot::Slot;
 
-/// The tag that locks a whole slot. Key tags are always lower.
+/// The key hash value that stands for all keys of a slot. The hashes of real keys are always lower.
 const WHOLE_SLOT: u16 = u16::MAX;
 
-/// A slot and a short hash (tag) of one of its keys. Hash collisions only cause unnecessary waiting.
+/// Identifies a key's lock by its slot and a short hash (tag). Hash collisions only cause unnecessary waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockedKey {
     slot: Slot,
@@ -16,7 +16,7 @@ pub struct LockedKey {
 }
 
 impl LockedKey {
-    /// Returns the lock target for `key` in `slot`, in any database.
+    /// Identifies the lock on `key` by its slot and a 15-bit hash, regardless of the database.
     pub fn of_key(slot: Slot, key: &[u8]) -> Self {
         Self { slot, tag: (crc32c(key) >> 17) as u16 }
     }

@@ -90,7 +90,7 @@ rules! {
             has_newer_options,
             /// Whether existing commands and the scripting API follow Redis 7.4 where it differs from 7.2.
             follows_redis_7_4,
-            /// Whether the shard master consolidates and spreads slots across groups, and the map records that layout.
+            /// Whether the shard master can consolidate slots in one group or spread them out, and the map records which.
             has_layouts,
             /// Whether streams have consumer groups.
             has_consumer_groups,
@@ -100,13 +100,14 @@ rules! {
             orders_distant_sets,
             /// Whether the writes of a committed transaction are exempt from all limits.
             commits_without_limits,
-            /// Whether a command's temporary memory counts against the memory reserved for its entry.
+            /// Whether a command's temporary memory counts against the memory reserved for its log entry.
             counts_working_memory,
             /// Whether all bytes that a command copies or compares count toward its work limit.
             meters_all_bytes,
             /// Whether a key that moves between groups keeps its remaining TTL rather than its absolute expiry time.
             moves_lifetimes,
-            /// Whether a blocked stream read returns its start IDs when slot migration splits its streams across groups.
+            /// Whether a blocked stream read returns its start IDs, to be retried, if its streams migrate to different
+            /// groups.
             hands_back_waits,
             /// Whether transactions lock keys rather than whole slots, and queue for the locks.
             locks_keys,
@@ -120,7 +121,7 @@ rules! {
             has_policy,
             /// Whether gateways can query each other about their connected clients.
             lists_all_clients,
-            /// Whether a script invocation identifies its client, and the group reports what the script did.
+            /// Whether a script is sent with its client's ID, and groups report its commands for `MONITOR` and statistics.
             observes_scripts,
             /// Whether a group stops a sequence of pipelined commands at the first one that it cannot run now.
             stops_chains,
@@ -130,21 +131,24 @@ rules! {
         SECOND {
             /// Whether watching a missing key leaves a marker, so that `EXEC` detects if it was created and deleted.
             marks_absent_keys,
-            /// Whether a key's version names the group that wrote it, and so stays unique when its slot moves.
+            /// Whether a key's `WATCH` version includes the writing group's ID, and so stays unique when its slot moves.
             names_groups_in_key_versions,
             /// Whether `SETBIT`, `BITFIELD`, `BITPOS`, `SET`, `GETEX`, `INCRBYFLOAT` and `OBJECT IDLETIME` answer as in Redis where version 1 did not.
             corrects_first_replies,
             /// Whether each command removes a few expired keys, in addition to the removals per log entry.
             removes_due_keys_per_command,
-            /// Whether a group's log records the offset of the wall clock from log time.
+            /// Whether a group's log records the offset between the wall clock and the timestamps of its entries.
             has_dates,
-            /// Whether a group's first leader after an outage records the downtime before the group's other lanes continue.
+            /// Whether a multi-leader group's first leader after an outage logs the downtime before its other logs
+            /// continue.
             counts_outages,
-            /// Whether a migrated slot keeps its own log time, instead of advancing the destination group's clock.
+            /// Whether a migrated slot keeps its own clock for key expiry, instead of advancing the destination group's
+            /// clock.
             has_slot_times,
-            /// Whether snapshots and state hashes include the cluster version and the date.
+            /// Whether snapshots and state hashes include the cluster version and the group's wall-clock offset.
             stores_cluster_version,
-            /// Whether a group skips directly to the newest shard map, and unfreezes slots whose move was rejected.
+            /// Whether a group skips directly to the newest shard map, and resumes serving slots whose migration was
+            /// rejected.
             skips_epochs,
             /// Whether a cluster may have 256 nodes rather than 64.
             allows_many_nodes,
@@ -154,9 +158,9 @@ rules! {
         THIRD {
             /// Whether the shard master keeps the table of users.
             has_users,
-            /// Whether the shard master records the user who requested each epoch's change.
+            /// Whether the shard master records which user requested each change of the shard map.
             records_authors,
-            /// Whether a node passes operators' requests about placement to the shard master's leader.
+            /// Whether a node forwards admin requests about slot and replica placement to the shard master's leader.
             forwards_to_shard_master,
             /// Whether keys may hold hashes, lists, sets, sorted sets and streams.
             has_collections,
@@ -180,17 +184,18 @@ rules! {
             reports_allocated_sizes,
             /// Whether Pub/Sub messages above 1 MiB are sent in chunks.
             has_long_messages,
-            /// Whether `LOADSLOT` accepts chunks with long keys and values.
+            /// Whether the internal `LOADSLOT` command accepts serialized slot data with long keys and values.
             loads_piece_format_4,
         }
         FIFTH {
-            /// Whether `LOADSLOT` accepts chunks with consumer groups and expiring fields.
+            /// Whether the internal `LOADSLOT` command accepts slot data with consumer groups and expiring hash fields.
             loads_piece_format_5,
             /// Whether a stream counts the entries that were removed from it.
             counts_removed_entries,
-            /// Whether `XADD` and `XTRIM` take a policy, and trim in blocks that depend on the size of the entries.
+            /// Whether `XADD` and `XTRIM` accept options such as `ACKED`, and trim in blocks that depend on the size of
+            /// the entries.
             trims_like_redis,
-            /// Whether `XREAD` accepts `+`, and honors `COUNT` if its reply may be long.
+            /// Whether `XREAD` accepts the ID `+`, and honors `COUNT` when its reply is allowed to be large.
             reads_streams_like_redis,
             /// Whether flushing a database is limited only by the work limit, not by the number of keys.
             meters_flushes,
@@ -198,10 +203,10 @@ rules! {
             bounds_serving_waiters,
             /// Whether two-phase commit steps carry the transaction's lock priority (`ticket`) and wall-clock time.
             has_transaction_terms,
-            /// Whether a cross-group pop skips keys of the wrong type once its client has blocked.
+            /// Whether a blocking pop on keys of several groups skips keys of the wrong type once its client has blocked.
             skips_keys_of_other_types,
-            /// Whether a command in a merged transaction must not touch a key that an earlier command filled for a
-            /// blocked client.
+            /// Whether, if several clients' commands are batched in one transaction, a command must not touch a key
+            /// that an earlier one filled for a blocked client.
             serves_waiters_between_calls,
             /// Whether a request can ask which keys its scripts have read (`READS`).
             reports_read_keys,
@@ -211,7 +216,7 @@ rules! {
             has_watchers,
             /// Whether a cross-group pipeline can lock its keys up front to preserve its order (`LOCKS TAKE`).
             has_locked_batches,
-            /// Whether a leader may log the keys that it evicts.
+            /// Whether a leader may evict keys, which it does through Raft log entries.
             evicts_keys,
         }
         SIXTH {
@@ -240,11 +245,11 @@ rules! {
             estimates_entries_read,
             /// Whether the cluster's settings include those that provisioning scripts send, such as `acl-pubsub-default`.
             has_provisioning_settings,
-            /// Whether an entry can advance log time without removing expired keys, as `CLIENT PAUSE` requires.
+            /// Whether a log entry can advance the group's clock without removing expired keys, as `CLIENT PAUSE` requires.
             passes_time_alone,
             /// Whether a member's replacement is undone if the node returns with its old data directory.
             undoes_replacements,
-            /// Whether `LOADSLOT` accepts chunks with packed streams.
+            /// Whether the internal `LOADSLOT` command accepts serialized slot data with compactly encoded streams.
             loads_piece_format_6,
             /// Whether trimming a large stream drops whole nodes of its tree.
             cuts_stream_nodes,
@@ -253,7 +258,8 @@ rules! {
             /// Whether one pop can serve several clients that are blocked on keys in multiple groups (the internal
             /// `BLOCK JOIN` and `SERVE`).
             serves_guests,
-            /// Whether a node at its memory limit accepts an element that moves between groups (`CARRY`).
+            /// Whether a node at its memory limit accepts an element that `LMOVE` or the like moves from another group
+            /// (`CARRY`).
             carries_elements,
             /// Whether the first chunk of a value that moves between groups declares the whole value's memory cost.
             announces_staged_cost,
@@ -284,8 +290,8 @@ rules! {
             confirms_users_without_idle_groups,
             /// Whether a command's random seed mixes its slot, log time and log index as separate inputs.
             separates_draws,
-            /// Whether a multi-slot transaction step (`GROUPED`) reports a reply over 1 MiB as too large in the primary
-            /// slot too.
+            /// Whether a cross-group transaction's multi-slot request (`GROUPED`) reports a reply over 1 MiB as too
+            /// large even in the slot that decides the commit.
             reports_large_replies,
             /// Whether a session records the gateway that opened it, and ends when that gateway opens one after a restart.
             has_session_owners,
@@ -296,7 +302,8 @@ rules! {
             hashes_counters_apart,
             /// Whether a transaction that reads a TTL uses a time no earlier than when its keys were locked.
             dates_remaining_lifetimes,
-            /// Whether the reply and script limits grow by the size of the stream entries that a command unpacks.
+            /// Whether the reply and script limits grow by the size of the stream entries that a command decodes from
+            /// compact storage.
             credits_unpacked_streams,
         }
     }

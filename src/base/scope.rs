@@ -7,7 +7,8 @@ use super::limits::DATABASES;
 /// The error for a [multi-slot](Scope::is_across) command if the group lacks one of its slots. Nothing was executed.
 pub const SLOT_ELSEWHERE: &str = "TRYAGAIN Multiple keys request during rehashing of slot";
 
-/// The database and slots that a command can access. The default, database 0 in one slot, needs no prefix.
+/// The database and slots that a command can access. Unless that is database 0 and one slot, it is encoded as a prefix
+/// of the command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     /// The database number, below [`DATABASES`].
@@ -17,15 +18,15 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The scope for several slots, in the database of the enclosing command.
+    /// Lets a command use keys in several slots, without changing the database selected by an enclosing command.
     pub const ACROSS: Self = Self { database: 0, is_across: true };
 
-    /// Returns the single-slot scope of `database`.
+    /// Returns the scope of a command that uses keys of only one slot, in `database`.
     pub const fn of(database: u8) -> Self {
         Self { database, is_across: false }
     }
 
-    /// Appends this scope's prefix to an encoded command.
+    /// Appends the `[ACROSS] [IN database]` prefix, which selects slots and database, to a command being encoded.
     #[inline]
     pub fn write(self, call: &mut Vec<u8>) {
         if self.is_across {
@@ -37,7 +38,7 @@ impl Scope {
         }
     }
 
-    /// Returns the encoded command `call`, prefixed with this scope.
+    /// Returns the encoded command `call` with the `[ACROSS] [IN database]` prefix that selects slots and database.
     pub fn around(self, call: &[u8]) -> Vec<u8> {
         let mut scoped = Vec::with_capacity(call.len() + 24);
         self.write(&mut scoped);
@@ -45,8 +46,8 @@ impl Scope {
         scoped
     }
 
-    /// Applies the scope prefix of `args` to this scope, and returns the result with the remaining command. The command
-    /// is empty only if `args` is.
+    /// Applies the `[ACROSS] [IN database]` prefix of `args` to this scope, and returns the result with the remaining
+    /// command. The command is empty only if `args` is.
     #[inline]
     pub fn enter<'a, 'b>(mut self, mut args: &'a [&'b [u8]]) -> (Self, &'a [&'b [u8]]) {
         if let [b"ACROSS", _, ..] = args {
@@ -61,7 +62,7 @@ impl Scope {
     }
 }
 
-/// Strips the scope prefix from a command's arguments.
+/// Strips the `[ACROSS] [IN database]` prefix, which selects slots and database, from a command's arguments.
 #[inline]
 pub fn unscoped<'a, 'b>(args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
     Scope::default().enter(args).1

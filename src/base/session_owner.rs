@@ -2,10 +2,10 @@
 
 use crate::{NodeId, WallTime};
 
-/// One instance of a core's gateway, from start to shutdown.
+/// Identifies the gateway that opened a session, by its node, core and start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionOwner {
-    /// The gateway's node; never 0.
+    /// The node of the gateway that opened the session; never 0.
     pub node: NodeId,
     /// The number of the gateway's core.
     pub core: u64,

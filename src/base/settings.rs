@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::call::{arguments_of, call_of};
 
-/// The first item of an encoded user table that includes settings. The settings are the second item.
+/// The format version that starts an encoded user table if the cluster's settings follow as the next item.
 pub const FORMAT: &[u8] = b"2";
 
 /// The name of the setting that selects keyspace event classes, using Redis' letters.

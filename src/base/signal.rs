@@ -119,7 +119,7 @@ pub fn unknown_command(name: &str, arguments: &str) -> String {
     format!("{UNKNOWN_COMMAND} '{name}', with args beginning with: {arguments}")
 }
 
-/// The text of [`Signal::BatchAborted`].
+/// Formats the error for an atomic batch whose operation at `position` failed ([`Signal::BatchAborted`]).
 pub fn batch_aborted(position: usize, status: u8) -> String {
     format!("{ABORTED} {position} {status}")
 }

@@ -66,7 +66,7 @@ fn has_brace(key: &[u8]) -> bool {
     let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
         return key.contains(&b'{');
     };
-    // The last word may overlap earlier words, which avoids handling a partial tail.
+    // The last eight-byte chunk may overlap earlier ones, which avoids handling a shorter remainder.
     let mut found = borrows(first) | borrows(last);
     if key.len() > 16 {
         found |= key[8..].as_chunks().0.iter().fold(0, |found, word| found | borrows(word));
@@ -99,7 +99,7 @@ fn crc16(bytes: &[u8]) -> u16 {
     let (words, tail) = bytes.as_chunks();
     let crc = words.iter().fold(0, crc16_word);
     let [high, low] = crc.to_be_bytes();
-    // Process the tail in one step as well, so that the table lookups are independent.
+    // Process the last 0 to 7 bytes at once, not one by one, so that their table lookups are independent.
     match *tail {
         [] => crc,
         [byte] => crc << 8 ^ crc_table_entry(0, byte ^ high),

@@ -57,17 +57,19 @@ impl SlotSet {
 
     /// The slots of the set, ascending.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        slots_in(self.words.iter().copied())
+        slots_in_bitmap(self.words.iter().copied())
     }
 
     /// The slots of the set that are not in `other`, ascending.
     pub fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Slot> + 'a {
-        slots_in(self.words.iter().zip(other.words.iter()).map(|(word, other)| word & !other))
+        slots_in_bitmap(
+            self.words.iter().zip(other.words.iter()).map(|(word, other)| word & !other),
+        )
     }
 }
 
 /// Iterates over the slots whose bits are set. Skips zero words, which dominate when there are many groups.
-fn slots_in(words: impl Iterator<Item = u64>) -> impl Iterator<Item = Slot> {
+fn slots_in_bitmap(words: impl Iterator<Item = u64>) -> impl Iterator<Item = Slot> {
     let used = words.zip(0_u16..).filter(|(word, _)| *word != 0);
     used.flat_map(|(word, at)| {
         (0..64)

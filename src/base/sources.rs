@@ -18,7 +18,7 @@ pub const MISSING: i64 = 1;
 /// The SHA-1 of a script's source, in lowercase hexadecimal.
 pub type Name = [u8; 40];
 
-/// Appends the `SOURCES` prefix for these scripts to an encoded command.
+/// Writes the `SOURCES` prefix, which lists scripts' hashes and source code, into a command being encoded.
 pub fn write<'a>(sources: impl IntoIterator<Item = (&'a Name, &'a [u8])>, call: &mut Vec<u8>) {
     call.extend_from_slice(ENCODED_PREFIX);
     push_argument(call, &call_of(sources.into_iter().flat_map(|(name, it)| [&name[..], it])));

@@ -14,31 +14,33 @@ use super::call::call_of;
 /// The name of the command that transfers chunks of large commands and replies.
 pub const STAGE: &[u8] = b"STAGE";
 
-/// The name of the command that wraps native operations that do not fit in a frame.
+/// The name of the internal command that carries native-protocol operations too large for one frame.
 pub const OPERATIONS: &[u8] = b"OPERATIONS";
 
 // The following replies and `Handle` start with a byte that is invalid in RESP, so no script can forge one.
 
-/// The reply if a token's staged data no longer exists. Nothing was executed.
+/// The reply if the stored chunks of a large command or reply no longer exist. Nothing was executed.
 pub const GONE: &[u8] = b"&gone";
 
-/// The reply to a read if its replica holds too many long replies already.
+/// The reply to a read if the replica already stores too many large replies for clients to fetch in chunks.
 pub const CROWDED: &[u8] = b"&crowded";
 
 /// The marker byte before the raw data in the replies to [`Stage::Get`] and [`OPERATIONS`].
 pub const RAW: u8 = b'\\';
 
-/// The error prefix for a failed operation in [`OPERATIONS`]. Its position and status follow.
+/// The error prefix for a failed operation in an [`OPERATIONS`] batch. The operation's index and status follow.
 pub const ABORTED: &str = "ABORTED";
 
-/// The owner of staged chunks. A client puts it in a command's `expected` field to indicate that it accepts chunked
-/// replies. Clients send [`ANY_OWNER`], which the node replaces for a restricted user.
+/// The ID of the owner of a large command or reply that is transferred in chunks. A client puts it in a command's
+/// `expected` field to indicate that it accepts chunked replies. Clients send [`ANY_OWNER`], which the node replaces
+/// for a restricted user.
 pub type Owner = [u8; 8];
 
 /// The default (all-zero) owner ID of chunked transfers, in its one-byte encoding.
 pub const ANY_OWNER: &[u8] = &[0];
 
-/// The ID of a chunked command or reply: its owner's ID, and a unique suffix chosen by the group.
+/// The ID of a large command or reply that is transferred in chunks: its owner's ID, and a unique suffix chosen by the
+/// group.
 pub type Token = [u8; 24];
 
 /// Parses the owner ID of a chunked transfer from a command's `expected` field; `None` if that is empty.
@@ -54,28 +56,28 @@ pub fn string_max_of(expected: &[u8]) -> Option<usize> {
     expected.try_into().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
-/// A `STAGE` subcommand.
+/// A subcommand of the internal `STAGE` command, which transfers large commands and replies in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage<'a> {
-    /// Starts uploading a command of the given size in bytes. The reply is a [`Handle`].
+    /// Starts a chunked upload of a command of the given size in bytes. The reply's [`Handle`] identifies the upload.
     Open(u64),
-    /// Uploads the next chunk, which starts at the given offset.
+    /// Uploads the next chunk of a large command, at the given byte offset.
     Put(&'a Token, u64, &'a [u8]),
     /// Executes the uploaded command, and discards its chunks.
     Run(&'a Token, Envelope<'a>),
     /// Reads a chunk of a large reply, given its offset and maximum length.
     Get(&'a Token, u64, u64),
-    /// Discards the chunks stored under the token.
+    /// Discards the stored chunks of the large command or reply with the given ID.
     Drop(&'a Token),
 }
 
 /// The prefix, suffix and permissions with which [`Stage::Run`] executes a command uploaded in chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Envelope<'a> {
-    /// The part of the command that precedes the uploaded bytes.
+    /// The encoded bytes to prepend to the uploaded chunks to form the full command.
     pub before: &'a [u8],
-    /// The part of the command that follows the uploaded bytes.
+    /// The encoded bytes to append to the uploaded chunks to form the full command.
     pub after: &'a [u8],
     /// A restricted user's permissions (`schema/scripts.md`), needed because no node has seen the whole command to
     /// check it.
@@ -102,7 +104,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// Returns the subcommand's token; `None` for `Open`.
+    /// Returns the ID of the chunked transfer that this subcommand refers to; `None` for `Open`.
     pub const fn token(self) -> Option<&'a Token> {
         match self {
             Self::Open(_) => None,
@@ -113,7 +115,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Encodes this subcommand as a `STAGE` command.
+    /// Encodes this step of a chunked transfer as an internal `STAGE` command.
     pub fn to_call(self) -> Vec<u8> {
         let call = |rest: &[&[u8]]| call_of([&STAGE].into_iter().chain(rest));
         match self {
@@ -130,7 +132,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// One of the operations of [`OPERATIONS`], with the fields that it has in a frame (`schema/client.fbs`).
+/// A native-protocol key operation in an [`OPERATIONS`] batch, with the same fields as in `schema/client.fbs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Operation<'a> {
@@ -156,26 +158,26 @@ pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
     rows.iter().map(read).collect()
 }
 
-/// A reference to staged data, which is returned in place of a reply.
+/// The ID and length of a large command or reply that is transferred in chunks. It is sent in place of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
-    /// The ID of the staged data.
+    /// The ID of the large command or reply that is transferred in chunks.
     pub token: Token,
-    /// The size of the staged data in bytes.
+    /// The total size in bytes of the command or reply that is transferred in chunks.
     pub length: u64,
 }
 
 impl Handle {
     const MARKER: u8 = b'&';
 
-    /// Parses a reply as a handle. Returns `None` for an ordinary reply.
+    /// Parses a reply that only refers to data transferred in chunks. Returns `None` for an ordinary reply.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
         let (&token, length) = reply.strip_prefix(&[Self::MARKER])?.split_first_chunk()?;
         Some(Self { token, length: u64::from_le_bytes(length.try_into().ok()?) })
     }
 
-    /// Encodes the handle as a reply.
+    /// Encodes this reference to a chunked transfer, to be sent in place of a reply.
     pub fn to_reply(self) -> Vec<u8> {
         [&[Self::MARKER][..], &self.token, &self.length.to_le_bytes()].concat()
     }

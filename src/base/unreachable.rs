@@ -52,7 +52,7 @@ mod tests {
         let mut unreachable = Unreachable::default();
         assert_eq!(unreachable.choose(&[]), None::<u8>);
         assert_eq!(unreachable.choose(&[6, 4]), Some(6));
-        // Two concurrent callers report the same failure.
+        // Record the same failed address twice, as two concurrent connection attempts would.
         unreachable.note(6);
         unreachable.note(6);
         assert_eq!(unreachable.choose(&[6, 4]), Some(4));

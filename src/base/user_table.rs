@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 pub struct UserTable {
     /// The table's version, which increases with each change; 0 if it was never changed.
     pub version: u64,
-    /// The encoded table; empty at version 0.
+    /// The encoded user table; empty if it was never changed (version 0).
     pub bytes: Vec<u8>,
 }
 
 /// Whether a core's copy of the user table is known to be up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The core reaches a majority of some group, and knows of no newer version.
+    /// Up to date: the core reaches a majority of some group, and knows of no newer user table.
     Current,
-    /// The core reaches no majority, so it may have missed a change.
+    /// The core cannot reach a majority of any group, so it may have missed a change to the user table.
     Unconfirmed,
-    /// The core knows that a newer version exists.
+    /// The core knows that a newer version of the user table exists.
     Outdated,
 }
 

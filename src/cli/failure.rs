@@ -10,7 +10,7 @@ pub struct Failure {
     pub text: String,
     /// The exit code: 2 for invalid usage or configuration, 3 for no response, 4 for a missing key, 1 otherwise.
     pub code: u8,
-    /// Whether the message already says how to handle partial results, so that callers add no advice.
+    /// Whether the message already tells the user what to do about partly written data, so callers add no advice.
     pub has_cleanup_hint: bool,
 }
 
@@ -40,7 +40,7 @@ impl Failure {
         Self::new(cause, 4)
     }
 
-    /// Marks the message as already saying how to handle partial results.
+    /// Records that the error message already tells the user what to do about partly written data.
     #[must_use]
     pub fn mark_cleanup_hint(self) -> Self {
         Self { has_cleanup_hint: true, ..self }

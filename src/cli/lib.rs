@@ -44,16 +44,16 @@ pub fn number_flag(name: &'static str, placeholder: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(placeholder).value_parser(clap::value_parser!(u64))
 }
 
-/// Defines a flag that takes a duration, parsed by [`whole_seconds`].
+/// Defines a flag that takes a duration, parsed by [`parse_whole_seconds`].
 pub fn duration_flag(name: &'static str) -> Arg {
-    Arg::new(name).long(name).value_name("SECONDS").value_parser(whole_seconds)
+    Arg::new(name).long(name).value_name("SECONDS").value_parser(parse_whole_seconds)
 }
 
 /// Reads a number of seconds, or a duration such as `90s` or `5m`, which it rounds up.
 ///
 /// # Errors
 /// If `text` is malformed. The message describes the expected format.
-pub fn whole_seconds(text: &str) -> Result<u64, String> {
+pub fn parse_whole_seconds(text: &str) -> Result<u64, String> {
     parse_duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
 }
 

@@ -45,7 +45,7 @@ pub fn parse_target(text: &str) -> Result<String, String> {
 }
 
 /// Describes what listens at each address, if none of them speaks the wanted protocol (Redis or native).
-pub fn describe_mismatch(
+pub fn describe_wrong_ports(
     addresses: &[String],
     wants_redis: bool,
     access: &Access,
@@ -62,7 +62,7 @@ fn identify_wrong_port(address: &str, wants_redis: bool, access: &Access) -> Opt
         Ok([b'-', code @ ..]) if code.iter().all(u8::is_ascii_uppercase) => {
             (!wants_redis).then_some("a Redis port")
         }
-        // A starting or stalled node does not respond, so further probes would only time out too.
+        // A timeout suggests a starting or stalled node, so trying the other protocols would only time out too.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
                 && !wants_redis =>

@@ -3,7 +3,7 @@
 use strsim::levenshtein;
 
 /// Returns the candidate with the smallest edit distance to `name`, if it is close enough to be a typo.
-pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest_name<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (distance, found) = candidates
         .map(|known| (levenshtein(name, known), known))
         .min_by_key(|&(edits, _)| edits)?;
@@ -24,7 +24,7 @@ mod tests {
     #[test]
     fn typos_match_but_unrelated_names_do_not() {
         let known = ["reactor.smp", "reactor.memory", "node.id"];
-        assert_eq!(nearest("reactor.memry", known.into_iter()), Some("reactor.memory"));
-        assert_eq!(nearest("smp", known.into_iter()), None);
+        assert_eq!(closest_name("reactor.memry", known.into_iter()), Some("reactor.memory"));
+        assert_eq!(closest_name("smp", known.into_iter()), None);
     }
 }

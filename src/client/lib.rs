@@ -61,7 +61,7 @@ pub use sunstar_base::ClusterId;
 #[doc(inline)]
 pub use sunstar_tls::{ClientTls, TlsError};
 
-/// The coordinator of transactions, under the names that it was released with.
+/// Re-exports the transaction coordinator's types under their old names, for backward compatibility.
 #[doc(hidden)]
 pub mod crossing {
     pub use sunstar_txn::coordinator::{

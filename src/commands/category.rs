@@ -41,7 +41,7 @@ pub enum Risk {
 
 impl Categories {
     /// Looks up a category by its case-insensitive name, without the `@`.
-    pub fn named(name: &[u8]) -> Option<Self> {
+    pub fn parse(name: &[u8]) -> Option<Self> {
         let mut all = Self::all().iter_names();
         all.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes())).map(|it| it.1)
     }
@@ -52,7 +52,7 @@ impl Categories {
     }
 
     /// Returns the category names with `@`, in the order of `COMMAND INFO`.
-    pub fn tags(self) -> impl Iterator<Item = String> {
+    pub fn prefixed_names(self) -> impl Iterator<Item = String> {
         let speed = Self::FAST | Self::SLOW;
         let first = [
             Self::WRITE,

@@ -13,7 +13,7 @@ pub struct Command {
     pub id: Id,
     /// The command's lowercase name. A subcommand includes its container, as in `client|id`.
     pub name: &'static str,
-    /// The number of arguments, including the names; if negative, at least that many.
+    /// The Redis arity: the argument count including command and subcommand names. `-n` means at least `n`.
     pub arity: i32,
     /// The command's flags, including those of its family.
     pub flags: Flags,
@@ -49,7 +49,7 @@ pub struct Command {
     pub stands_for: Option<Id>,
     /// The cluster version that introduced the command. Log entries of earlier versions treat it as unknown.
     pub version: ClusterVersion,
-    /// The subcommands of a container such as `CLIENT`; otherwise empty.
+    /// The command's subcommands, such as `CLIENT ID` for `CLIENT`; empty if it has none.
     pub(crate) subcommands: &'static [Id],
     /// The ID of the parent command if this is a subcommand; otherwise the command's own ID.
     pub(crate) container: Id,
@@ -73,11 +73,11 @@ pub enum ChannelArgs {
 pub enum ScriptMode {
     /// The command is executed normally.
     Runs,
-    /// The given internal call is executed instead of the command.
+    /// In a script, the given internal command is executed in place of this one.
     RunsAs(Id),
     /// The command is rejected, because it depends on a connection or node, which replicas do not share.
     NotAllowed,
-    /// The command is rejected as unknown.
+    /// A script that calls the command gets an unknown-command error.
     UnknownCommand,
 }
 
@@ -155,7 +155,7 @@ impl Command {
 
     /// Returns the key's position if only one argument can be a key, which avoids searching [`Self::keys`].
     ///
-    /// A call of a container such as `MEMORY` may be too short to have that position.
+    /// A command with subcommands, such as `MEMORY`, may have too few arguments to reach that position.
     #[inline]
     pub const fn single_key_position(&self) -> Option<usize> {
         match *self.keys {
@@ -189,7 +189,7 @@ impl Command {
         matches!(self.id, Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE)
     }
 
-    /// The container of a subcommand; otherwise the command itself.
+    /// Returns a subcommand's parent, such as `CLIENT` for `CLIENT ID`, or otherwise the command itself.
     #[inline]
     pub fn container(&'static self) -> &'static Self {
         if self.is_subcommand() { self.container.command() } else { self }
@@ -217,7 +217,7 @@ impl Command {
         self.subcommands().find(|it| it.short_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Returns the subcommand `word` of a container that groups execute, such as `XGROUP CREATE`; otherwise `self`.
+    /// Returns the subcommand `word` if groups execute this command, as with `XGROUP CREATE`; otherwise `self`.
     #[inline]
     #[must_use]
     pub fn resolve_subcommand(&'static self, word: Option<&[u8]>) -> &'static Self {
@@ -225,7 +225,7 @@ impl Command {
         word.and_then(|word| self.subcommand(word)).unwrap_or(self)
     }
 
-    /// Returns the name without the container's prefix: `id` for `client|id`.
+    /// Returns the name without its parent command: `id` for `client|id`.
     pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, short)| short)
     }
@@ -240,7 +240,7 @@ impl Command {
 
     /// Returns all ACL categories of the command.
     pub fn categories(&'static self) -> Categories {
-        // As in Redis, a container that cannot be called alone does not get its family's categories.
+        // As in Redis, a command that requires a subcommand does not get its command family's ACL categories.
         let is_abstract = self.is_container() && !self.arity_ok(1);
         let implied = [
             (self.container().topics, !is_abstract),

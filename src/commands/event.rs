@@ -10,34 +10,34 @@ pub type EventLabel = (u8, &'static str);
 pub enum EventRule {
     /// No event: the command only reads, or only runs other commands.
     Silent,
-    /// Emits the event for each changed key, followed by `del` if the key was removed.
+    /// Emits the given keyspace event for each changed key, followed by `del` if the key was removed.
     Edit(EventLabel),
-    /// Emits the same events as `Edit`, even if the first key exists and is left unchanged.
+    /// Emits the same keyspace events as `Edit`, even if the first key exists and is left unchanged.
     EditOrNoop(EventLabel),
-    /// Emits the event, or `del` instead if the key was removed.
-    Store(EventLabel),
-    /// Emits the event (`del` if the key was removed) once for each occurrence of a key in the arguments.
+    /// Emits the given keyspace event, or `del` instead if the key was removed.
+    StoreOrDelete(EventLabel),
+    /// Emits the keyspace event (`del` if the key was removed) once for each occurrence of a key in the arguments.
     StoreEach(EventLabel),
-    /// Emits the event (`del` if the key was removed), then `expire` or `persist` if the key's expiry changed.
-    StoreTtl(EventLabel),
-    /// Emits the event (`del` if the key was removed), and treats the key as new even if it existed.
+    /// Emits the keyspace event (`del` if the key was removed), then `expire` or `persist` if the key's expiry changed.
+    StoreWithTtl(EventLabel),
+    /// Emits the given keyspace event (`del` if the key was removed), and treats the key as new even if it existed.
     Replace(EventLabel),
-    /// Emits both events in order, or `del` instead if the key was removed.
-    Pair(EventLabel, EventLabel),
-    /// Emits the first event like `Edit`, and also the second if the stream did not grow, meaning that it was trimmed.
-    Append(EventLabel, EventLabel),
+    /// Emits the two given keyspace events in order, or `del` instead if the key was removed.
+    TwoEvents(EventLabel, EventLabel),
+    /// Emits the first keyspace event like `Edit`, and the second too if the stream was trimmed (did not grow).
+    StreamAppend(EventLabel, EventLabel),
     /// Like `Edit`, but emits the first event for the command's first key change, and the second event for its second.
     Transfer(EventLabel, EventLabel),
     /// Emits the first event for a renamed key's old name, and the second for its new name.
     Rename(EventLabel, EventLabel),
-    /// Emits the events that the handler selects, which depend on the time; then `del` if the key was removed.
+    /// The command's handler picks the keyspace events, which depend on the time. `del` follows if the key was removed.
     ByHandler,
     /// A function that selects the event rule from the command's arguments. Their count satisfies the arity.
     ByOptions(fn(&[&[u8]]) -> EventRule),
 }
 
 impl EventRule {
-    /// Returns the variant that applies to `args`; never [`ByOptions`](Self::ByOptions).
+    /// Returns the keyspace notification rule that applies to `args`; never [`ByOptions`](Self::ByOptions).
     #[must_use]
     pub fn resolve(self, args: &[&[u8]]) -> Self {
         if let Self::ByOptions(choose) = self { choose(args) } else { self }

@@ -50,7 +50,7 @@ bitflags::bitflags! {
         const PER_KEY = 1 << 20;
         /// Arguments that contain `*` are patterns that name additional keys.
         const KEY_PATTERNS = 1 << 21;
-        /// Works on all keys of a database, and names none.
+        /// The command operates on a whole database, and has no key arguments.
         const KEYSPACE = 1 << 22;
         /// The command returns a sample of a database's keys, so it needs no consistent snapshot.
         const SAMPLES = 1 << 23;
@@ -65,7 +65,7 @@ bitflags::bitflags! {
 impl Flags {
     pub(crate) const LISTED_BY_COMMAND: Self = Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
 
-    /// Returns the names that `COMMAND` lists.
+    /// Returns the names of the set flags, as the `COMMAND` reply lists them.
     pub fn names(self) -> impl Iterator<Item = String> {
         (self & Self::LISTED_BY_COMMAND).iter_names().map(|(name, _)| name.to_ascii_lowercase())
     }

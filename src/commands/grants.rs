@@ -37,7 +37,7 @@ impl<'a> Grants<'a> {
         }
     }
 
-    /// Appends a selector. Only the shorter list of commands is kept. `patterns` are as in `ACL SETUSER`.
+    /// Encodes an ACL selector, storing only the shorter of `allowed` and `denied`. `patterns` are as in `ACL SETUSER`.
     pub fn push_selector(
         bytes: &mut Vec<u8>,
         allowed: &[String],
@@ -81,7 +81,7 @@ impl Selector<'_> {
 }
 
 impl AclPatterns for Selector<'_> {
-    /// Checks whether a pattern grants `need`. Ignores the budget, because the script's own work meter is charged instead.
+    /// Checks whether an ACL pattern grants `need`. Ignores the budget: matching counts toward the script's work limit.
     fn meet(&self, need: Need<'_>, _: &mut Budget) -> Option<bool> {
         let grants = |rule: &&[u8]| match (need, *rule) {
             (Need::Channel(name), [b'&', pattern @ ..])

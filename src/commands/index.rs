@@ -10,12 +10,12 @@ use crate::families::FAMILIES;
 use crate::{Command, Id};
 
 /// A hash table with linear probing, and extra buckets at the end instead of wrapping around.
-type Table = [Option<&'static Command>; BUCKET_COUNT + 16];
+type CommandHashTable = [Option<&'static Command>; BUCKET_COUNT + 16];
 
 const BUCKET_COUNT: usize = 1_024;
 
-static CLIENT_COMMANDS: Table = build_table(false);
-static GROUP_COMMANDS: Table = build_table(true);
+static CLIENT_COMMANDS: CommandHashTable = build_table(false);
+static STATE_MACHINE_COMMANDS: CommandHashTable = build_table(true);
 
 static SORTED_COMMANDS: LazyLock<Vec<&Command>> = LazyLock::new(|| {
     let mut all: Vec<_> = CLIENT_COMMANDS.iter().flatten().copied().collect();
@@ -53,7 +53,8 @@ impl Command {
             row_name.len() == name.len()
                 && row_name.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
         };
-        probe_bucket(&GROUP_COMMANDS, name).find(|command| matches_name(command.name.as_bytes()))
+        probe_bucket(&STATE_MACHINE_COMMANDS, name)
+            .find(|command| matches_name(command.name.as_bytes()))
     }
 
     /// Looks up the command or subcommand that a group executes for `args`.
@@ -83,7 +84,7 @@ impl Command {
 
 #[inline]
 fn probe_bucket(
-    table: &'static Table,
+    table: &'static CommandHashTable,
     name: &[u8],
 ) -> impl Iterator<Item = &'static Command> + use<> {
     table[bucket_of(name)..].iter().map_while(|command| *command)
@@ -100,8 +101,8 @@ const fn bucket_of(name: &[u8]) -> usize {
     hash % BUCKET_COUNT
 }
 
-const fn build_table(is_of_groups: bool) -> Table {
-    let (mut table, mut families): (Table, _) = ([None; _], FAMILIES);
+const fn build_table(is_of_groups: bool) -> CommandHashTable {
+    let (mut table, mut families): (CommandHashTable, _) = ([None; _], FAMILIES);
     while let [family, later @ ..] = families {
         let mut rows = *family;
         while let [row, rest @ ..] = rows {

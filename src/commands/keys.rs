@@ -12,7 +12,7 @@ use sunstar_base::decimal;
 pub struct KeySpec {
     /// How the command accesses these keys.
     pub access: Access,
-    /// The position of the first key, or where the search begins; at least 1.
+    /// The argument index of the first key, or from which the keys are searched for; at least 1.
     pub first: i32,
     /// The last position that may hold a key; if negative, counted from the end.
     pub last: i32,
@@ -67,7 +67,7 @@ bitflags::bitflags! {
 }
 
 impl Access {
-    /// Returns the names that `COMMAND` lists.
+    /// Returns the names of these key access flags, as the `COMMAND` reply lists them.
     pub fn names(self) -> impl Iterator<Item = String> {
         let format_name =
             |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
@@ -95,18 +95,19 @@ impl KeySpec {
             Search::Range => self.position_range(count).step_by(self.step.unsigned_abs() as usize),
             Search::Counted => {
                 let step = self.step.unsigned_abs() as usize;
-                self.find_movable(count, &argument).unwrap_or_default().step_by(step)
+                self.find_movable_keys(count, &argument).unwrap_or_default().step_by(step)
             }
-            _ => self.find_movable(count, &argument).unwrap_or_default().step_by(1),
+            _ => self.find_movable_keys(count, &argument).unwrap_or_default().step_by(1),
         }
     }
 
     /// Returns the first `BY` or `GET` pattern that reads other keys. `None` unless the search is `SortPatterns`.
-    pub fn pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    pub fn sort_pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
         if self.search != Search::SortPatterns {
             return None;
         }
-        let patterns = self.options(args.len(), |at| args[at]).filter(|&(word, _)| word != "STORE");
+        let patterns =
+            self.text_options(args.len(), |at| args[at]).filter(|&(word, _)| word != "STORE");
         patterns.map(|(_, at)| args[at]).find(|pattern| pattern.contains(&b'*'))
     }
 
@@ -120,7 +121,7 @@ impl KeySpec {
         size(self.first)..end
     }
 
-    fn find_movable<'a>(
+    fn find_movable_keys<'a>(
         self,
         count: usize,
         argument: &dyn Fn(usize) -> &'a [u8],
@@ -146,12 +147,13 @@ impl KeySpec {
             Search::SortStore => "STORE",
             Search::Range | Search::SortPatterns => return None,
         };
-        let (_, at) = self.options(count, argument).filter(|&(word, _)| word == keyword).last()?;
+        let (_, at) =
+            self.text_options(count, argument).filter(|&(word, _)| word == keyword).last()?;
         Some(at..at + 1)
     }
 
     /// Iterates over the [`OPTIONS_WITH_TEXT`] from `first` on, each with the position of its value.
-    fn options<'a>(
+    fn text_options<'a>(
         self,
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],

@@ -1,7 +1,7 @@
 //! The ACL check: which keys and channels a command accesses, and whether one selector grants all of them.
 //!
-//! Clients of both protocols are checked against their users' selectors, and scripts against the copies that their calls
-//! carry ([`grants`](crate::grants)).
+//! Clients of both protocols are checked against their users' selectors, and scripts against the copies sent along with
+//! each script invocation ([`grants`](crate::grants)).
 
 use sunstar_base::glob::Budget;
 
@@ -29,14 +29,14 @@ pub struct KeyAccess {
     pub write: bool,
 }
 
-/// The reason that a command is denied. Greater values came closer to being permitted.
+/// The reason that an ACL check denied a command, ordered by how far the check got before it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denial<'a> {
     /// The user may not run the command at all.
     Command,
     /// A key or channel permission is missing. Holds the number of permissions checked successfully before it.
     Unmet(usize, Need<'a>),
-    /// Matching the user's patterns against this requirement exceeded the work budget.
+    /// Glob-matching the user's ACL patterns against this key or channel exceeded the work limit.
     Undecided(Need<'a>),
 }
 
@@ -46,7 +46,8 @@ pub trait AclPatterns {
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool>;
 }
 
-/// Checks that a single selector grants all `needs`. `selectors` are those that permit the command.
+/// Checks that one ACL selector grants all key and channel permissions in `needs`. `selectors` are those that permit
+/// the command.
 ///
 /// # Errors
 /// The denial from the selector that came closest to permitting it.
@@ -82,7 +83,7 @@ impl Command {
             let named = keys.find(args.len(), |at| args[at]);
             named
                 .map(move |at| Need::Key(args[at], access))
-                .chain(keys.pattern(args).map(Need::AllKeys))
+                .chain(keys.sort_pattern(args).map(Need::AllKeys))
         });
         let (count, need): (_, fn(_) -> _) = match self.channels {
             ChannelArgs::None => (0, Need::Channel),
@@ -114,7 +115,7 @@ impl KeyAccess {
         (self.read || !wanted.read) && (self.write || !wanted.write)
     }
 
-    /// Returns the union of two accesses.
+    /// Returns the union of two sets of read and write permissions.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self { read: self.read || other.read, write: self.write || other.write }
@@ -135,7 +136,7 @@ pub fn command_of_operation(kind: u8, key: &[u8]) -> Option<(&'static Command, [
         1 => (Id::SET, 2),
         2 => (Id::APPEND, 2),
         3 => (Id::DEL, 2),
-        // A compare-and-set also reads.
+        // A compare-and-set also reads its key, so check it like `SET` with the `GET` option.
         4 => (Id::SET, 4),
         5 => (Id::INCRBY, 2),
         _ => return None,

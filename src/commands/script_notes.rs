@@ -3,11 +3,11 @@
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 
-/// The flag of a script call that lets the script use reserved memory at the memory limit.
+/// The script flag that lets a script keep writing at the memory limit, using the memory reserve.
 pub const ALLOW_OOM: &[u8] = b"allow-oom";
 /// The script call flag that requests the script's commands for `MONITOR`.
 pub const MONITOR_FLAG: &[u8] = b"monitored";
-/// The prefix of the script call flag that holds the client's ID.
+/// The prefix of the flag that passes the calling client's ID along with a script.
 pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
 
 /// A record of script activity, for statistics, `ACL LOG` or `MONITOR`.
@@ -24,7 +24,7 @@ pub enum ScriptNote<'a> {
     },
     /// A script's command was denied by the user's ACL rules.
     Denied {
-        /// The client's ID from the script call's flags, in decimal.
+        /// The ID of the client that ran the script, in decimal.
         client: &'a [u8],
         /// The user's name.
         user: &'a [u8],
@@ -62,7 +62,7 @@ impl<'a> ScriptNote<'a> {
         }
     }
 
-    /// Decodes a list of records, skipping unknown kinds.
+    /// Decodes a list of script activity records, skipping those of unknown kinds.
     pub fn read_all(notes: &'a [u8]) -> impl Iterator<Item = Self> {
         arguments_of(notes).into_iter().flatten().filter_map(Self::read)
     }

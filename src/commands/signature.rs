@@ -38,7 +38,7 @@ pub struct Keys {
 }
 
 /// The key search methods that are encoded as negative values of `Keys::step`: -1, -2 and so on.
-const SEARCHES: [Search; 6] = [
+const KEY_SEARCH_METHODS: [Search; 6] = [
     Search::Counted,
     Search::Keyword("STORE"),
     Search::Keyword("STOREDIST"),
@@ -63,7 +63,12 @@ impl Signature {
             assert!(at < Id::COUNT, "the command has a signature");
         }
         let Command { name, arity, keys, .. } = *command_at(at);
-        Self { name, arity, flags: LABELS[at].0.as_str(), keys: KEYS[at].split_at(keys.len()).0 }
+        Self {
+            name,
+            arity,
+            flags: FLAG_NAMES[at].0.as_str(),
+            keys: KEY_SPECS[at].split_at(keys.len()).0,
+        }
     }
 }
 
@@ -96,7 +101,7 @@ impl Keys {
     /// Returns how the keys are located among the arguments.
     pub const fn search(self) -> Search {
         match self.step {
-            -6..0 => SEARCHES[self.step.unsigned_abs() as usize - 1],
+            -6..0 => KEY_SEARCH_METHODS[self.step.unsigned_abs() as usize - 1],
             COUNTED_PAIRS => Search::Counted,
             _ => Search::Range,
         }
@@ -118,7 +123,7 @@ impl Keys {
 
     /// Returns the first `BY` or `GET` pattern that reads other keys. `None` unless the search is `SortPatterns`.
     pub fn pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-        self.to_key_spec().pattern(args)
+        self.to_key_spec().sort_pattern(args)
     }
 
     /// Returns the keys' access flags as `COMMAND` reports them. For commands such as `SET`, they depend on `args`.
@@ -196,7 +201,7 @@ impl FlagText {
 }
 
 /// The flag names and key access names of each command with a signature, indexed by `Id::index`.
-const LABELS: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
+const FLAG_NAMES: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
     let (mut texts, mut at) =
         ([(FlagText([0; _], 0), [FlagText([0; _], 0); KEY_SPECS_MAX]); Id::COUNT], 0);
     while at < Id::COUNT {
@@ -214,7 +219,7 @@ const LABELS: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
     texts
 };
 
-const KEYS: &[[Keys; KEY_SPECS_MAX]] = &{
+const KEY_SPECS: &[[Keys; KEY_SPECS_MAX]] = &{
     let (mut all, mut at) = ([[Keys::one(""); KEY_SPECS_MAX]; Id::COUNT], 0);
     while at < Id::COUNT {
         let (row, mut run) = (command_at(at), 0);
@@ -230,7 +235,7 @@ const KEYS: &[[Keys; KEY_SPECS_MAX]] = &{
                 Search::SortStore => -5,
                 Search::Streams => -6,
             };
-            all[at][run] = Keys { access: LABELS[at].1[run].as_str(), first, last, step };
+            all[at][run] = Keys { access: FLAG_NAMES[at].1[run].as_str(), first, last, step };
             run += 1;
         }
         at += 1;

@@ -71,13 +71,13 @@ fn only_key_agrees_with_the_full_key_search() {
 
 #[test]
 fn categories_follow_from_family_flags_and_risk() {
-    let tags = |id: Id| id.command().categories().tags().collect::<Vec<_>>().join(" ");
+    let tags = |id: Id| id.command().categories().prefixed_names().collect::<Vec<_>>().join(" ");
     assert_eq!(tags(Id::BLPOP), "@write @blocking @list @slow");
     assert_eq!(tags(Id::CLIENT), "@slow");
     assert_eq!(tags(Id::CLIENT_KILL), "@admin @dangerous @connection @slow");
     assert_eq!(tags(Id::EVAL_RO), "@scripting @slow");
     assert_eq!(tags(Id::SORT), "@write @set @sortedset @list @dangerous @slow");
-    assert_eq!(Categories::named(b"SortedSet"), Some(Categories::SORTEDSET));
+    assert_eq!(Categories::parse(b"SortedSet"), Some(Categories::SORTEDSET));
 }
 
 #[test]

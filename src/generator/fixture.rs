@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use sunstar_commands::Command;
 
-use super::values::{FIRST_KEY, LONG_NUMBER};
+use super::values::{KEY_PLACEHOLDER, LONG_NUMBER};
 
 /// A key's value, as the `;`-separated commands that create it. The key is implicit unless marked by `<key>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ const LARGE_FIXTURES: &[(&str, &str)] = &[
 ];
 
 impl Fixture {
-    /// The size of the large strings and elements used with repeated arguments.
+    /// The size in bytes of the large test values, used for generated commands that repeat their arguments.
     pub const LARGE_BYTES: usize = 64 << 10;
 
     /// Picks initial key data of the type that `command` operates on, or of any type for a generic command.
@@ -76,7 +76,7 @@ impl Fixture {
         Self(if self.0.starts_with("HSET") { "SET N" } else { "HSET 1 N" })
     }
 
-    /// Returns the commands that create this content in `key`, which is the command's key with index `number`.
+    /// Returns the commands that fill `key` with this test data. `number`, the key's index, varies the values.
     pub fn setup_commands(self, key: &str, number: usize) -> Vec<Vec<String>> {
         let text = self.0.replace("LONG", LONG_NUMBER).replace('N', &(4 + number).to_string());
         let command = |line: &str| {
@@ -85,7 +85,7 @@ impl Fixture {
                 _ => it.to_owned(),
             };
             let mut words: Vec<_> = line.split(' ').map(word).collect();
-            match words.iter_mut().find(|word| *word == FIRST_KEY) {
+            match words.iter_mut().find(|word| *word == KEY_PLACEHOLDER) {
                 Some(word) => key.clone_into(word),
                 None => words.insert(1, key.to_owned()),
             }

@@ -32,14 +32,14 @@ pub struct GeneratedCommand {
     pub command: &'static Command,
     /// The command's uppercase name and subcommand, followed by its arguments.
     pub words: Vec<String>,
-    /// The number of the caller's keys that the command uses, counted from the first.
+    /// How many of the key names given to the generator the command uses. It always uses the first ones.
     pub key_count: usize,
     /// The data that the command's keys should hold.
     pub fixture: Fixture,
 }
 
 /// Iterates over the client commands that groups execute, including those that they execute only in scripts.
-pub fn group_commands() -> impl Iterator<Item = &'static Command> + Clone {
+pub fn state_machine_commands() -> impl Iterator<Item = &'static Command> + Clone {
     Command::all_with_subcommands().filter(|row| {
         let runs = matches!(row.container().in_scripts, ScriptMode::Runs | ScriptMode::RunsAs(_));
         row.id.is_keyed() && !row.keys.is_empty()
@@ -113,27 +113,32 @@ fn random_args(
     expand_synopsis(&synopsis, repeats, random, &mut names);
     let mut words: Vec<_> = command.name.split('|').map(str::to_ascii_uppercase).collect();
     let mut pick = |name| values::pick_value(command, name, &names, random);
-    words.extend(names.iter().map(|&name| match name {
-        "num-vertices" => (2 + repeats.count).to_string(),
-        _ if is_token(name) => name.to_owned(),
-        "numkeys" | "numfields" | "numids" => repeats.count.to_string(),
-        _ if !repeats.are_identical => pick(name).replace(values::FIRST_KEY, first_key),
-        "count" if command.name.contains("rand") => format!("-{}", repeats.count),
-        "field" | "member" => values::LARGE_NAME.to_owned(),
-        _ => drawn.entry(name).or_insert_with(|| pick(name)).replace(values::FIRST_KEY, first_key),
+    words.extend(names.iter().map(|&name| {
+        match name {
+            "num-vertices" => (2 + repeats.count).to_string(),
+            _ if is_keyword(name) => name.to_owned(),
+            "numkeys" | "numfields" | "numids" => repeats.count.to_string(),
+            _ if !repeats.are_identical => pick(name).replace(values::KEY_PLACEHOLDER, first_key),
+            "count" if command.name.contains("rand") => format!("-{}", repeats.count),
+            "field" | "member" => values::LARGE_FIELD_NAME.to_owned(),
+            _ => drawn
+                .entry(name)
+                .or_insert_with(|| pick(name))
+                .replace(values::KEY_PLACEHOLDER, first_key),
+        }
     }));
     words
 }
 
-/// Picks a random expansion of a synopsis or of a bracketed part. All repeatable parts get the same count, so that keys
-/// agree with their count, weights and IDs.
+/// Picks random arguments that match a command's syntax description, or a bracketed part of it. All repeatable parts
+/// get the same count, so that keys agree with their count, weights and IDs.
 fn expand_synopsis<'a>(
     synopsis: &[&'a str],
     repeats: Repetition,
     random: &mut Rng,
     names: &mut Vec<&'a str>,
 ) {
-    let items = split_items(synopsis);
+    let items = split_synopsis(synopsis);
     let choices: Vec<_> = items.split(|item| *item == ["|"]).collect();
     let mut rest = choices[random.usize(..choices.len())];
     loop {
@@ -141,7 +146,7 @@ fn expand_synopsis<'a>(
         (token, item, rest) = match rest {
             // `WEIGHTS` is the only keyword that is not repeated along with its values.
             [item @ ["WEIGHTS"], rest @ ..] => (None, *item, rest),
-            [[token], item, rest @ ..] if is_token(token) => (Some(*token), *item, rest),
+            [[token], item, rest @ ..] if is_keyword(token) => (Some(*token), *item, rest),
             [item, rest @ ..] => (None, *item, rest),
             [] => return,
         };
@@ -165,7 +170,7 @@ fn expand_synopsis<'a>(
 }
 
 /// Splits a synopsis into single words and outermost bracketed groups.
-fn split_items<'a, 'b>(synopsis: &'b [&'a str]) -> Vec<&'b [&'a str]> {
+fn split_synopsis<'a, 'b>(synopsis: &'b [&'a str]) -> Vec<&'b [&'a str]> {
     let mut depth = 0;
     let ends_item = |word: &&str| {
         depth += i32::from(matches!(*word, "[" | "<")) - i32::from(matches!(*word, "]" | ">"));
@@ -174,6 +179,6 @@ fn split_items<'a, 'b>(synopsis: &'b [&'a str]) -> Vec<&'b [&'a str]> {
     synopsis.split_inclusive(ends_item).collect()
 }
 
-fn is_token(word: &str) -> bool {
+fn is_keyword(word: &str) -> bool {
     word.starts_with(|letter: char| letter.is_ascii_uppercase())
 }

@@ -4,20 +4,20 @@ use fastrand::Rng;
 use sunstar_commands::{Command, Id};
 
 /// The placeholder for the command's first key.
-pub(super) const FIRST_KEY: &str = "<key>";
+pub(super) const KEY_PLACEHOLDER: &str = "<key>";
 
 /// A numeric string that is too long for the packed encoding of a collection.
 pub(super) const LONG_NUMBER: &str =
     "1.000000000000000000000000000000000000000000000000000000000000000000000000000000";
 
 /// The name of a field or member present in every large generated collection. In a hash, its value is large.
-pub(super) const LARGE_NAME: &str = "1";
+pub(super) const LARGE_FIELD_NAME: &str = "1";
 
 /// `DUMP` payloads of a string and of a set, chosen so that their checksums are valid UTF-8.
 const DUMP_PAYLOADS: &[&str] =
     &["\0\x05v1045\x0b\x002~j\x0e?&'9", "\x02\x03\x01a\x01b\x05m1002\x0b\0\x13``.\x0bt\x1ah"];
 
-/// Picks a random value for the placeholder `name`. `all`: all placeholders and keywords chosen for the command.
+/// Picks a random value for the argument `name`. `all` lists the command's chosen argument names and keywords.
 pub(super) fn pick_value(
     command: &Command,
     name: &str,

@@ -44,7 +44,7 @@ struct Read<'a> {
     value: &'a [u8],
 }
 
-/// An append with the list offset at which its token ends.
+/// An append operation, with the offset in the key's value at which its appended bytes end.
 #[derive(Clone, Copy)]
 struct PositionedAppend<'a> {
     record: &'a Record,
@@ -92,7 +92,7 @@ impl<'a> AppendList<'a> {
         let longest = self.reads.last().map_or(&[][..], |read| read.value);
         let mut placed = self.parse(longest, finding);
         if finding.contradictions.len() == found {
-            self.add_unread(longest.len(), &mut placed, finding);
+            self.add_unread_appends(longest.len(), &mut placed, finding);
             check_real_time_order(&placed, finding);
             self.check_reads(placed, finding);
         }
@@ -110,7 +110,7 @@ impl<'a> AppendList<'a> {
         }
     }
 
-    /// Splits the longest value read into tokens, and returns their appends in that order.
+    /// Splits the longest value read into its appended strings, and returns their append operations in that order.
     fn parse(&self, longest: &[u8], finding: &mut CheckReport) -> Vec<PositionedAppend<'a>> {
         let mut placed = Vec::new();
         let mut ends: Map<&[u8], usize> = Map::default();
@@ -142,7 +142,7 @@ impl<'a> AppendList<'a> {
     }
 
     /// Adds the acknowledged appends that end beyond the longest value read, and reports missing earlier ones as lost.
-    fn add_unread(
+    fn add_unread_appends(
         &self,
         longest: usize,
         placed: &mut Vec<PositionedAppend<'a>>,

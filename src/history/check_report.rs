@@ -9,13 +9,13 @@ use super::record::{Operation, Outcome, Place, Record, Status};
 pub struct CheckReport {
     /// The check's name.
     pub name: &'static str,
-    /// The number of answers that were checked.
+    /// The number of command replies in the history that were checked.
     pub checked: u64,
-    /// The number of answers that the check could not decide.
+    /// The number of command replies that the checker could prove neither valid nor invalid.
     pub undecided_answers: u64,
     /// The violations found.
     pub contradictions: Vec<Contradiction>,
-    /// The keys for which the check ran out of steps.
+    /// The keys left unchecked because the linearizability search reached its step limit.
     pub unfinished_keys: Vec<Vec<u8>>,
 }
 
@@ -24,7 +24,7 @@ pub struct CheckReport {
 pub struct Contradiction {
     /// A sentence that explains the contradiction.
     pub text: String,
-    /// The conflicting records.
+    /// The recorded client operations that contradict each other.
     pub records: Vec<Record>,
 }
 
@@ -77,21 +77,21 @@ impl fmt::Display for CheckReport {
         }
         if !unfinished_keys.is_empty() {
             write!(f, ", UNFINISHED for {} keys:", unfinished_keys.len())?;
-            for key in unfinished_keys.iter().take(SHOWN_ITEMS_MAX) {
+            for key in unfinished_keys.iter().take(PRINTED_FINDINGS_MAX) {
                 write!(f, " {}", quote(key))?;
             }
         }
-        for contradiction in contradictions.iter().take(SHOWN_ITEMS_MAX) {
+        for contradiction in contradictions.iter().take(PRINTED_FINDINGS_MAX) {
             write!(f, "\n  {contradiction}")?;
         }
-        match contradictions.len().saturating_sub(SHOWN_ITEMS_MAX) {
+        match contradictions.len().saturating_sub(PRINTED_FINDINGS_MAX) {
             0 => Ok(()),
             more => write!(f, "\n  … and {more} more"),
         }
     }
 }
 
-const SHOWN_ITEMS_MAX: usize = 8;
+const PRINTED_FINDINGS_MAX: usize = 8;
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -36,7 +36,7 @@ struct Counter<'a> {
 struct ObservedSum<'a> {
     record: &'a Record,
     sum: i128,
-    /// The increment of the observing command itself; 0 for a read.
+    /// The amount added by the command that returned this counter value; 0 for a read.
     own_delta: i128,
 }
 
@@ -105,10 +105,10 @@ impl<'a> Counter<'a> {
 }
 
 /// The running totals of increments, ordered by time.
-struct PrefixSums(Vec<(Time, Sum)>);
+struct PrefixSums(Vec<(Time, SumsBySign)>);
 
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct SumsBySign {
     positive: i128,
     negative: i128,
 }
@@ -116,7 +116,7 @@ struct Sum {
 impl PrefixSums {
     fn new(mut increments: Vec<(Time, i128)>) -> Self {
         increments.cold_sort();
-        let mut sum = Sum::default();
+        let mut sum = SumsBySign::default();
         let up_to = increments.into_iter().map(|(time, delta)| {
             sum.positive += delta.max(0);
             sum.negative += delta.min(0);
@@ -126,16 +126,16 @@ impl PrefixSums {
     }
 
     /// Returns the sum of the increments strictly before `time`.
-    fn sum_before(&self, time: Time) -> Sum {
+    fn sum_before(&self, time: Time) -> SumsBySign {
         self.sum_of_first(self.0.partition_point(|&(at, _)| at < time))
     }
 
     /// Returns the sum of the increments at or before `time`.
-    fn sum_through(&self, time: Time) -> Sum {
+    fn sum_through(&self, time: Time) -> SumsBySign {
         self.sum_of_first(self.0.partition_point(|&(at, _)| at <= time))
     }
 
-    fn sum_of_first(&self, count: usize) -> Sum {
-        count.checked_sub(1).map_or_else(Sum::default, |last| self.0[last].1)
+    fn sum_of_first(&self, count: usize) -> SumsBySign {
+        count.checked_sub(1).map_or_else(SumsBySign::default, |last| self.0[last].1)
     }
 }

@@ -9,11 +9,11 @@
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::ExpectedResult;
 
-/// The available writes of unknown outcome whose result depends on the previous value. Any other write would mask the
-/// one before it.
+/// The appends, compare-and-sets and increments of unknown outcome that may still be applied to a key. Other writes are
+/// left out, because they would overwrite the effect of the write before them.
 #[derive(Debug, Default)]
 pub(super) struct DependentWrites<'a> {
-    suffixes: Vec<&'a [u8]>,
+    appended_values: Vec<&'a [u8]>,
     /// The values that the compare-and-sets write.
     cas_values: Vec<&'a [u8]>,
     has_increment: bool,
@@ -24,7 +24,7 @@ impl<'a> DependentWrites<'a> {
         let mut dependent = Self::default();
         for operation in operations {
             match operation {
-                Operation::Append { value } => dependent.suffixes.push(value),
+                Operation::Append { value } => dependent.appended_values.push(value),
                 Operation::CompareAndSet { value, .. } => dependent.cas_values.push(value),
                 Operation::Increment { .. } => dependent.has_increment = true,
                 Operation::Get
@@ -37,10 +37,10 @@ impl<'a> DependentWrites<'a> {
     }
 
     const fn is_empty(&self) -> bool {
-        self.suffixes.is_empty() && self.cas_values.is_empty() && !self.has_increment
+        self.appended_values.is_empty() && self.cas_values.is_empty() && !self.has_increment
     }
 
-    /// Whether `answer` is consistent with the value `held`, either directly or possibly after writes of unknown outcome.
+    /// Whether a key with the value `held` could produce `answer`, directly or after writes of unknown outcome.
     pub(super) fn may_explain_answer(
         &self,
         record: &Record,
@@ -48,24 +48,24 @@ impl<'a> DependentWrites<'a> {
         held: Option<&[u8]>,
     ) -> bool {
         answer_matches(record, answer, held)
-            || !self.is_empty() && self.may_satisfy(record, answer, held)
+            || !self.is_empty() && self.may_produce_answer(record, answer, held)
     }
 
-    fn may_satisfy(&self, record: &Record, answer: &Answer, held: Option<&[u8]>) -> bool {
+    fn may_produce_answer(&self, record: &Record, answer: &Answer, held: Option<&[u8]>) -> bool {
         match (&record.operation, answer.status) {
             // Appends, increments and compare-and-sets never delete the key.
             (_, Status::NotFound) => false,
             (Operation::Get, _) => {
-                self.may_produce_value(answer.value.as_deref(), held, APPEND_DEPTH_MAX)
+                self.may_produce_value(answer.value.as_deref(), held, CHAINED_APPENDS_MAX)
             }
             (
                 Operation::CompareAndSet { expected, .. } | Operation::Compare { expected },
                 Status::Done,
-            ) => self.may_produce_value(expected.as_deref(), held, APPEND_DEPTH_MAX),
-            // A number may be spelled in several ways; all of them end in a digit.
+            ) => self.may_produce_value(expected.as_deref(), held, CHAINED_APPENDS_MAX),
+            // An increment needs a numeric value. A number has several spellings, but all of them end in a digit.
             (Operation::Increment { .. }, Status::Done | Status::Overflow) => {
                 let ends = |text: &&[u8]| text.last().is_none_or(u8::is_ascii_digit);
-                let mut others = self.cas_values.iter().chain(&self.suffixes);
+                let mut others = self.cas_values.iter().chain(&self.appended_values);
                 self.may_be_a_number(held) && (self.has_increment || others.any(ends))
             }
             (Operation::Append { value }, Status::Done) => {
@@ -92,7 +92,7 @@ impl<'a> DependentWrites<'a> {
         };
         self.has_increment && is_number_prefix(wanted) && self.may_be_a_number(held)
             || self.cas_values.contains(&wanted)
-            || self.suffixes.iter().any(is_end)
+            || self.appended_values.iter().any(is_end)
     }
 
     /// Whether the value may be or become a number. Appending never makes a non-numeric value numeric.
@@ -106,13 +106,13 @@ impl<'a> DependentWrites<'a> {
         self.has_increment
             || self.cas_values.iter().any(|value| value.len() <= wanted)
             || missing_bytes.is_some_and(|missing_bytes| {
-                self.suffixes.iter().any(|tail| tail.len() <= missing_bytes)
+                self.appended_values.iter().any(|tail| tail.len() <= missing_bytes)
             })
     }
 }
 
-/// The maximum number of appends traced back from a wanted value.
-const APPEND_DEPTH_MAX: u32 = 6;
+/// The maximum number of appends traced back from an observed value. At this depth, the value counts as possible.
+const CHAINED_APPENDS_MAX: u32 = 6;
 
 pub(super) fn answer_matches(record: &Record, answer: &Answer, held: Option<&[u8]>) -> bool {
     ExpectedResult::compute(&record.operation, held).matches(&record.operation, held, answer)

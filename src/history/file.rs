@@ -95,22 +95,22 @@ fn write_line(line: &mut Vec<u8>, record: &Record) -> std::io::Result<()> {
         write!(line, ",\"session\":{},\"sequence\":{}", session.0, sequence.0)?;
     }
     write!(line, ",\"op\":\"{}\"", operation.name())?;
-    write_bytes(line, "key", key)?;
+    write_escaped_field(line, "key", key)?;
     match operation {
         Operation::Get | Operation::Delete => {}
         Operation::Put { value } | Operation::Append { value } => {
-            write_bytes(line, "value", value)?;
+            write_escaped_field(line, "value", value)?;
         }
         Operation::CompareAndSet { expected, value } => {
-            write_bytes(line, "value", value)?;
+            write_escaped_field(line, "value", value)?;
             if let Some(expected) = expected {
-                write_bytes(line, "expected", expected)?;
+                write_escaped_field(line, "expected", expected)?;
             }
         }
         Operation::Increment { delta } => write!(line, ",\"delta\":{delta}")?,
         Operation::Compare { expected } => {
             if let Some(expected) = expected {
-                write_bytes(line, "expected", expected)?;
+                write_escaped_field(line, "expected", expected)?;
             }
         }
     }
@@ -128,7 +128,7 @@ fn write_line(line: &mut Vec<u8>, record: &Record) -> std::io::Result<()> {
                 write!(line, ",\"number\":{number}")?;
             }
             if let Some(value) = value {
-                write_bytes(line, "read", value)?;
+                write_escaped_field(line, "read", value)?;
             }
             if place.is_known() {
                 let Place { group, index, position } = place;
@@ -140,7 +140,7 @@ fn write_line(line: &mut Vec<u8>, record: &Record) -> std::io::Result<()> {
     Ok(())
 }
 
-fn write_bytes(line: &mut Vec<u8>, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+fn write_escaped_field(line: &mut Vec<u8>, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     write!(line, ",\"{name}\":\"")?;
     for &byte in bytes {
         if (b' '..=b'~').contains(&byte) && !matches!(byte, b'"' | b'%' | b'\\') {

@@ -184,7 +184,8 @@ impl<'a> Generator<'a> {
         Answer { status, number, value, place }
     }
 
-    /// Assigns the next log position in a group. A read sees its whole entry, so the next write starts a new one.
+    /// Assigns a command the next position in its group's log. A read sees all writes of the current log entry, so the
+    /// next write starts a new entry.
     fn next_position(&mut self, group: GroupId, is_read: bool) -> Place {
         let (last, was_read) = self.last_positions.entry(group).or_default();
         *last = match is_read {

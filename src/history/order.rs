@@ -81,7 +81,7 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> CheckReport {
 #[derive(Clone, Copy)]
 struct RankedCommand<'a> {
     rank: LogRank,
-    start: Time,
+    invoked_at: Time,
     end: Time,
     record: &'a Record,
 }
@@ -89,12 +89,12 @@ struct RankedCommand<'a> {
 impl<'a> RankedCommand<'a> {
     fn new(record: &'a Record, place: Place) -> Self {
         let Record { invoked, completed, .. } = *record;
-        Self { rank: LogRank::new(record, place), start: invoked, end: completed, record }
+        Self { rank: LogRank::new(record, place), invoked_at: invoked, end: completed, record }
     }
 }
 
 fn check_unique_positions(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
-    commands.cold_sort_by_key(|command| (command.rank, command.start));
+    commands.cold_sort_by_key(|command| (command.rank, command.invoked_at));
     for pair in commands.windows(2) {
         if pair[0].rank == pair[1].rank && pair[0].rank.position != UNLOGGED_READ_POSITION {
             finding.add_contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
@@ -105,11 +105,12 @@ fn check_unique_positions(commands: &mut [RankedCommand<'_>], finding: &mut Chec
 fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckReport) {
     let in_session = commands.iter().filter(|command| command.record.session.0 != 0);
     let mut identities: Vec<(SessionId, Sequence, Time, &Record)> = in_session
-        .map(|&RankedCommand { start, record, .. }| {
-            (record.session, record.sequence, start, record)
+        .map(|&RankedCommand { invoked_at, record, .. }| {
+            (record.session, record.sequence, invoked_at, record)
         })
         .collect();
-    identities.cold_sort_by_key(|&(session, sequence, start, _)| (session, sequence, start));
+    identities
+        .cold_sort_by_key(|&(session, sequence, invoked_at, _)| (session, sequence, invoked_at));
     for pair in identities.windows(2) {
         if (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1) {
             finding.add_contradiction(
@@ -123,12 +124,12 @@ fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckRep
 fn check_real_time_order(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
     let mut ended = commands.to_vec();
     ended.cold_sort_by_key(|command| (command.end, command.rank));
-    commands.cold_sort_by_key(|command| (command.start, command.rank));
+    commands.cold_sort_by_key(|command| (command.invoked_at, command.rank));
     let mut ended = ended.into_iter().peekable();
-    // Track the highest-ranked command that has completed so far.
+    // Among the commands completed so far, track the one that is last in the order being checked.
     let mut latest: Option<RankedCommand<'_>> = None;
     for begun in commands.iter() {
-        while let Some(over) = ended.next_if(|over| over.end < begun.start) {
+        while let Some(over) = ended.next_if(|over| over.end < begun.invoked_at) {
             if latest.is_none_or(|latest| latest.rank < over.rank) {
                 latest = Some(over);
             }

@@ -9,13 +9,13 @@ use sunstar_base::Time;
 use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::ExpectedResult;
-use super::unknown_writes::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
+use super::unknown_writes::{ExecutedWriteCounts, UnknownWrites, dominates, is_blind_write};
 
 /// One possible state of a key: its value, and the writes of unknown outcome used to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyState {
     pub(super) value: Option<Vec<u8>>,
-    counts: ExecutedCounts,
+    counts: ExecutedWriteCounts,
 }
 
 #[derive(Clone, Debug)]
@@ -28,18 +28,18 @@ pub(super) enum PossibleStates {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnswerCheck {
-    /// At least one possible state matches the answer.
+    /// The command's reply is consistent with at least one possible state of the key.
     Consistent,
     /// No possible state matches the answer.
     Contradicts,
-    /// The possible states are not known.
+    /// The reply cannot be checked, because the key has too many possible states to track.
     Undecided,
 }
 
 /// The maximum number of possible states tracked per key.
 const STATES_MAX: usize = 128;
 
-/// The maximum number of states explored for one answer.
+/// The maximum number of candidate key states explored to explain one reply.
 const EXPLORED_STATES_MAX: usize = 4_000;
 
 impl PossibleStates {
@@ -80,7 +80,7 @@ impl PossibleStates {
     }
 }
 
-/// Returns the states that match the answer, with its command applied.
+/// Applies the command to each possible key state that could produce `answer`, and returns the results.
 fn matching_states(states: &mut Vec<KeyState>, record: &Record, answer: &Answer) -> Vec<KeyState> {
     let fits = |state: &mut KeyState| state.try_apply(record, answer);
     if states.len() == 1 && !state_matches(&states[0], record, answer) {
@@ -145,7 +145,7 @@ fn explore_states(
             next.push(taken);
         }
         if agrees && is_determined {
-            // The answer fixes the key's value, so applying more writes of unknown outcome cannot yield a better state.
+            // The reply determines the key's value, so there is no need to try more writes of unknown outcome.
             continue;
         }
         for (class, operation) in unknown.available_classes(&state.counts, until) {
@@ -165,7 +165,8 @@ fn explore_states(
     (next.len() <= STATES_MAX).then_some(next)
 }
 
-/// The value or length that an answer requires. It prunes states from which appends cannot reach it.
+/// The value or length that a key must have had to produce a reply. Used to prune states from which appends cannot
+/// reach it.
 enum ValueConstraint<'a> {
     Value(&'a [u8]),
     Length(usize),
@@ -189,7 +190,7 @@ impl<'a> ValueConstraint<'a> {
         }
     }
 
-    /// Whether appending to `held` can satisfy the constraint.
+    /// Whether appends can turn the key's value `held` into one with the required contents or length.
     fn is_reachable_from(&self, held: Option<&[u8]>) -> bool {
         let held = held.unwrap_or_default();
         match self {
@@ -200,7 +201,7 @@ impl<'a> ValueConstraint<'a> {
     }
 }
 
-/// Returns the key's value after the command, if the answer alone determines it.
+/// Returns the key's value after the command, if the operation and its reply are enough to determine it.
 #[expect(clippy::option_option, reason = "an absent key is known too")]
 fn implied_value(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>> {
     match (operation, answer.status) {
@@ -218,7 +219,7 @@ fn implied_value(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8
     }
 }
 
-/// Removes each state for which another has the same value and used no more writes.
+/// Drops each redundant key state: another has the same value and used no more writes of unknown outcome.
 fn remove_dominated(mut states: Vec<KeyState>) -> Vec<KeyState> {
     if states.len() < 2 {
         return states;

@@ -6,7 +6,7 @@
 
 use super::record::{Operation, Outcome, Record};
 
-/// The constraint on the values of an append-only key, derived before the search.
+/// Prunes the linearizability search for an append-only key: its values must agree with the longest value read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PrefixConstraint<'a> {
     /// The longest value read, if the key's values only grow.
@@ -26,7 +26,7 @@ impl<'a> PrefixConstraint<'a> {
         Self { longest_read: values.max_by_key(|value| value.len()) }
     }
 
-    /// Whether the key can ever have had the value `held`.
+    /// Whether the append-only key can ever have had the value `held`, judging by the longest value read from it.
     pub(super) fn allows_value(self, held: Option<&[u8]>) -> bool {
         let (Some(longest), Some(held)) = (self.longest_read, held) else { return true };
         let common = longest.len().min(held.len());

@@ -113,9 +113,9 @@ pub enum Status {
 pub struct Place {
     /// The group that executed the command.
     pub group: GroupId,
-    /// The log entry, or for a read without a session the applied index.
+    /// The index of the command's log entry or, for a read without a session, the group's applied index.
     pub index: Index,
-    /// The position within the entry, from 0; zero for a read without a session.
+    /// The command's position within its log entry, from 0; zero for a read without a session.
     pub position: u32,
 }
 

@@ -86,8 +86,8 @@ fn sorted_by_rank<'a>(records: &[&'a Record]) -> Vec<AnsweredCommand<'a>> {
     answered
 }
 
-/// Returns, for each command, the earliest completion time of it and all later-ranked commands. A write that started
-/// after that time cannot precede the command.
+/// Returns, for each command, the earliest completion time of it and all commands after it in the log. A write that
+/// started after that time cannot precede the command.
 fn earliest_end_times(answered: &[AnsweredCommand<'_>]) -> Vec<Time> {
     let mut earliest = Time(u64::MAX);
     let mut ends: Vec<Time> = answered

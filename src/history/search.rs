@@ -29,7 +29,7 @@ use super::keys::RecordsByKey;
 use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::{ExpectedResult, KeyEffect};
-use super::unknown_writes::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
+use super::unknown_writes::{ExecutedWriteCounts, UnknownWrites, dominates, is_blind_write};
 
 /// Steps of the search for one key before it gives up.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;
@@ -41,7 +41,7 @@ pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
         let mut search = Search::new(records, steps_max);
         match search.run() {
             SearchResult::Linearizable => finding.checked += search.answered_commands.len() as u64,
-            SearchResult::Unfinished => {
+            SearchResult::StepLimitReached => {
                 finding.undecided_answers += search.answered_commands.len() as u64;
                 finding.unfinished_keys.push(key.to_vec());
             }
@@ -57,25 +57,25 @@ pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
 enum SearchResult {
     Linearizable,
     NotLinearizable,
-    /// The search ran out of steps.
-    Unfinished,
+    /// The linearizability search reached its step limit without a result.
+    StepLimitReached,
 }
 
 /// A candidate for the next command in the linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Candidate {
+enum CandidateCommand {
     /// An answered command, by its index in `Search::answered_commands`.
     Answered(usize),
     /// A write of unknown outcome, by the index of its set of identical writes.
-    Unknown(usize),
+    UnknownWrite(usize),
 }
 
 /// A linearized command on the backtracking stack.
 struct SearchFrame {
-    choice: Candidate,
+    chosen_command: CandidateCommand,
     previous_value: ValueId,
     /// The candidates to try on backtracking, last first.
-    alternatives: Vec<Candidate>,
+    alternatives: Vec<CandidateCommand>,
 }
 
 type ValueId = usize;
@@ -86,20 +86,21 @@ struct Search<'a> {
     unknown_writes: UnknownWrites<'a>,
     prefix_constraint: PrefixConstraint<'a>,
     /// The answered commands that are not linearized yet.
-    remaining: RemainingList,
-    /// The XOR of the `command_hashes` of the linearized commands.
+    unlinearized: UnlinearizedList,
+    /// A hash of the set of commands linearized so far: the XOR of their `command_hashes`.
     linearized_hash: u128,
-    /// A random number for each answered command.
+    /// A random hash for each command that got a reply, from which `linearized_hash` is computed.
     command_hashes: Vec<u128>,
     /// How many writes of unknown outcome are linearized, for each set of identical writes.
-    executed_counts: ExecutedCounts,
+    used_write_counts: ExecutedWriteCounts,
     current_value: ValueId,
     values: ValueInterner,
     stack: Vec<SearchFrame>,
-    /// The visited branch points, by linearized set and value, with the unknown writes used to reach them.
-    visited: Map<(u128, ValueId), Vec<ExecutedCounts>>,
-    /// The deepest dead end so far, for the error report.
-    dead_end: DeadEnd,
+    /// The search states already explored, keyed by the hash of the linearized commands and the key's value. Each lists
+    /// the writes of unknown outcome used to reach it.
+    visited: Map<(u128, ValueId), Vec<ExecutedWriteCounts>>,
+    /// The longest partial linearization so far that could not be extended, kept for the error report.
+    dead_end: DeepestDeadEnd,
     steps_left: u64,
 }
 
@@ -111,15 +112,15 @@ impl<'a> Search<'a> {
         let unknown_writes = UnknownWrites::from_records(records);
         let mut random = fastrand::Rng::with_seed(answered_commands.len() as u64);
         Self {
-            remaining: RemainingList::new(answered_commands.len()),
+            unlinearized: UnlinearizedList::new(answered_commands.len()),
             linearized_hash: 0,
             command_hashes: answered_commands.iter().map(|_| random.u128(..)).collect(),
-            executed_counts: unknown_writes.none_executed(),
+            used_write_counts: unknown_writes.none_executed(),
             current_value: ValueInterner::ABSENT,
             values: ValueInterner::new(),
             stack: Vec::new(),
             visited: Map::default(),
-            dead_end: DeadEnd::default(),
+            dead_end: DeepestDeadEnd::default(),
             steps_left: steps_max,
             prefix_constraint: PrefixConstraint::from_records(records),
             answered_commands,
@@ -128,9 +129,9 @@ impl<'a> Search<'a> {
     }
 
     fn run(&mut self) -> SearchResult {
-        while self.remaining.count > 0 {
+        while self.unlinearized.count > 0 {
             let Some(left) = self.steps_left.checked_sub(1) else {
-                return SearchResult::Unfinished;
+                return SearchResult::StepLimitReached;
             };
             self.steps_left = left;
             let mut picks = self.candidates();
@@ -147,7 +148,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the commands that can be linearized next, best last. Empty if this state was already explored.
-    fn candidates(&mut self) -> Vec<Candidate> {
+    fn candidates(&mut self) -> Vec<CandidateCommand> {
         let held = self.values.get(self.current_value);
         let mut picks = Vec::new();
         // Collect the commands that could be next, but may need writes of unknown outcome before them.
@@ -155,25 +156,25 @@ impl<'a> Search<'a> {
         if !self.prefix_constraint.allows_value(held) {
             return picks;
         }
-        let before_open = self.value_before_unknown();
+        let before_open = self.value_before_unknown_writes();
         let mut earliest_end = Time(u64::MAX);
-        let mut next = self.remaining.first();
+        let mut next = self.unlinearized.first();
         while let Some(at) = next {
             let record = self.answered_commands[at];
             if record.invoked > earliest_end {
                 break;
             }
             earliest_end = earliest_end.min(record.completed);
-            next = self.remaining.next_after(at);
+            next = self.unlinearized.next_after(at);
             let answer = answer_of(record);
             let fits_now = answer_matches(record, answer, held);
             if fits_now && (record.operation.is_read() || answer.status != Status::Done) {
-                return vec![Candidate::Answered(at)];
+                return vec![CandidateCommand::Answered(at)];
             }
             let hides = masks_earlier_writes(&record.operation);
             let fitted = before_open.is_some_and(|before| answer_matches(record, answer, before));
             if fits_now && !(hides && fitted) {
-                picks.push(Candidate::Answered(at));
+                picks.push(CandidateCommand::Answered(at));
             }
             if !(hides && (fitted || fits_now)) {
                 unexplained.push(record);
@@ -184,7 +185,7 @@ impl<'a> Search<'a> {
         let wanted: Vec<&[u8]> =
             unexplained.iter().filter_map(|record| answer_of(record).value.as_deref()).collect();
         if picks.len() > 1 && !wanted.is_empty() {
-            let leads_there = |pick: &Candidate| {
+            let leads_there = |pick: &CandidateCommand| {
                 let change = ExpectedResult::compute(self.operation(*pick), held).change;
                 wanted.iter().any(|wanted| yields_prefix(&change, held, wanted))
             };
@@ -192,7 +193,7 @@ impl<'a> Search<'a> {
         }
         if picks.is_empty() {
             self.dead_end.update(
-                self.answered_commands.len() - self.remaining.count,
+                self.answered_commands.len() - self.unlinearized.count,
                 self.current_value,
                 &self.stack,
             );
@@ -202,18 +203,23 @@ impl<'a> Search<'a> {
         picks
     }
 
-    /// Prepends the writes of unknown outcome that may explain an `unexplained` record, so that they are tried last.
-    fn add_unknown_writes(&self, picks: &mut Vec<Candidate>, unexplained: &[&Record], until: Time) {
+    /// Prepends to `picks`, to be tried last, the writes of unknown outcome that may explain an `unexplained` reply.
+    fn add_unknown_writes(
+        &self,
+        picks: &mut Vec<CandidateCommand>,
+        unexplained: &[&Record],
+        until: Time,
+    ) {
         if self.unknown_writes.is_empty() || unexplained.is_empty() {
             return;
         }
         let held = self.values.get(self.current_value);
-        let after_open = self.value_before_unknown().is_some();
+        let after_open = self.value_before_unknown_writes().is_some();
         let dependent = DependentWrites::new(
-            self.unknown_writes.available_classes(&self.executed_counts, until).map(|(_, it)| it),
+            self.unknown_writes.available_classes(&self.used_write_counts, until).map(|(_, it)| it),
         );
         for (class, operation) in
-            self.unknown_writes.available_classes(&self.executed_counts, until)
+            self.unknown_writes.available_classes(&self.used_write_counts, until)
         {
             let change = ExpectedResult::compute(operation, held).change;
             if after_open && is_blind_write(operation) || !change.alters_value(held) {
@@ -225,59 +231,63 @@ impl<'a> Search<'a> {
                 dependent.may_explain_answer(record, answer_of(record), after.as_deref())
             };
             if unexplained.iter().any(leads_to) {
-                picks.insert(0, Candidate::Unknown(class));
+                picks.insert(0, CandidateCommand::UnknownWrite(class));
             }
         }
     }
 
     /// Returns the key's value before the writes of unknown outcome on top of the stack, if there are any.
     #[expect(clippy::option_option, reason = "an absent key is a state too")]
-    fn value_before_unknown(&self) -> Option<Option<&[u8]>> {
-        let unknown =
-            self.stack.iter().rev().take_while(|it| matches!(it.choice, Candidate::Unknown(_)));
+    fn value_before_unknown_writes(&self) -> Option<Option<&[u8]>> {
+        let unknown = self
+            .stack
+            .iter()
+            .rev()
+            .take_while(|it| matches!(it.chosen_command, CandidateCommand::UnknownWrite(_)));
         unknown.last().map(|first| self.values.get(first.previous_value))
     }
 
     /// Whether the search has reached this state before, using no more unknown writes. Records the state if not.
     fn check_visited(&mut self) -> bool {
         let seen = self.visited.entry((self.linearized_hash, self.current_value)).or_default();
-        if seen.iter().any(|used| dominates(used, &self.executed_counts)) {
+        if seen.iter().any(|used| dominates(used, &self.used_write_counts)) {
             return true;
         }
-        seen.push(self.executed_counts.clone());
+        seen.push(self.used_write_counts.clone());
         false
     }
 
-    fn operation(&self, pick: Candidate) -> &'a Operation {
+    fn operation(&self, pick: CandidateCommand) -> &'a Operation {
         match pick {
-            Candidate::Answered(at) => &self.answered_commands[at].operation,
-            Candidate::Unknown(class) => self.unknown_writes.operation(class),
+            CandidateCommand::Answered(at) => &self.answered_commands[at].operation,
+            CandidateCommand::UnknownWrite(class) => self.unknown_writes.operation(class),
         }
     }
 
-    fn linearize(&mut self, choice: Candidate, alternatives: Vec<Candidate>) {
+    fn linearize(&mut self, chosen_command: CandidateCommand, alternatives: Vec<CandidateCommand>) {
         let previous_value = self.current_value;
-        match choice {
-            Candidate::Answered(at) => {
-                self.remaining.remove(at);
+        match chosen_command {
+            CandidateCommand::Answered(at) => {
+                self.unlinearized.remove(at);
                 self.linearized_hash ^= self.command_hashes[at];
             }
-            Candidate::Unknown(class) => self.executed_counts[class] += 1,
+            CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] += 1,
         }
-        self.current_value = self.values.apply(previous_value, self.operation(choice));
-        self.stack.push(SearchFrame { choice, previous_value, alternatives });
+        self.current_value = self.values.apply(previous_value, self.operation(chosen_command));
+        self.stack.push(SearchFrame { chosen_command, previous_value, alternatives });
     }
 
     /// Backtracks to the latest untried alternative and takes it. Returns `false` if there is none.
     fn backtrack(&mut self) -> bool {
-        while let Some(SearchFrame { choice, previous_value, mut alternatives }) = self.stack.pop()
+        while let Some(SearchFrame { chosen_command, previous_value, mut alternatives }) =
+            self.stack.pop()
         {
-            match choice {
-                Candidate::Answered(at) => {
-                    self.remaining.restore(at);
+            match chosen_command {
+                CandidateCommand::Answered(at) => {
+                    self.unlinearized.restore(at);
                     self.linearized_hash ^= self.command_hashes[at];
                 }
-                Candidate::Unknown(class) => self.executed_counts[class] -= 1,
+                CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] -= 1,
             }
             self.current_value = previous_value;
             if let Some(other) = alternatives.pop() {
@@ -293,7 +303,7 @@ fn answer_of(record: &Record) -> &Answer {
     record.answer().expect("only answered ones are known")
 }
 
-/// Whether applying `change` to `held` yields a prefix of `wanted`.
+/// Whether applying `change` to a key with the value `held` yields a prefix of the value `wanted`.
 fn yields_prefix(change: &KeyEffect<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
     match change {
         KeyEffect::Keep | KeyEffect::Remove => false,
@@ -307,14 +317,14 @@ fn yields_prefix(change: &KeyEffect<'_>, held: Option<&[u8]>, wanted: &[u8]) -> 
 
 /// The indexes of the commands not yet linearized, as a linked list whose removals can be undone in reverse order
 /// (Knuth's dancing links).
-struct RemainingList {
+struct UnlinearizedList {
     /// The list's links, stored at index + 1. Element 0 is the sentinel.
     next: Vec<usize>,
     previous: Vec<usize>,
     count: usize,
 }
 
-impl RemainingList {
+impl UnlinearizedList {
     fn new(count: usize) -> Self {
         let next = (1..=count).chain([0]).collect();
         let previous = [count].into_iter().chain(0..count).collect();
@@ -386,28 +396,28 @@ impl ValueInterner {
 
 /// The deepest state in which the search found no next command.
 #[derive(Default)]
-struct DeadEnd {
-    /// The number of linearized answered commands.
-    depth: Option<usize>,
+struct DeepestDeadEnd {
+    /// How many commands with a reply had been linearized when the search got stuck.
+    linearized_count: Option<usize>,
     value: ValueId,
     /// The linearized commands, in order.
-    linearized: Vec<Candidate>,
+    linearized: Vec<CandidateCommand>,
 }
 
-impl DeadEnd {
+impl DeepestDeadEnd {
     fn update(&mut self, depth: usize, value: ValueId, stack: &[SearchFrame]) {
-        if self.depth.is_none_or(|deepest| depth > deepest) {
-            let linearized = stack.iter().map(|choice| choice.choice).collect();
-            *self = Self { depth: Some(depth), value, linearized };
+        if self.linearized_count.is_none_or(|deepest| depth > deepest) {
+            let linearized = stack.iter().map(|choice| choice.chosen_command).collect();
+            *self = Self { linearized_count: Some(depth), value, linearized };
         }
     }
 
-    /// Describes the dead end, and returns the last linearized record and the records that could not follow it.
+    /// Describes where the search got stuck. Also returns the last linearized command and those that cannot follow it.
     fn explain<'a>(&self, search: &Search<'a>) -> (String, Vec<&'a Record>) {
-        let mut undone = RemainingList::new(search.answered_commands.len());
+        let mut undone = UnlinearizedList::new(search.answered_commands.len());
         let mut last = None;
         for pick in &self.linearized {
-            if let Candidate::Answered(at) = *pick {
+            if let CandidateCommand::Answered(at) = *pick {
                 undone.remove(at);
                 last = Some(search.answered_commands[at]);
             }
@@ -427,7 +437,7 @@ impl DeadEnd {
         let text = format!(
             "there is no order: at best {} of {} answers fit, then the key holds {} and none of the commands \
              after the first below can come next:",
-            self.depth.unwrap_or_default(),
+            self.linearized_count.unwrap_or_default(),
             search.answered_commands.len(),
             format_value(search.values.get(self.value)),
         );
@@ -435,5 +445,5 @@ impl DeadEnd {
     }
 }
 
-/// The maximum number of records listed for a dead end, besides the last linearized one.
+/// The most operations listed when the linearizability search fails, besides the last linearized one.
 const SHOWN_RECORDS_MAX: usize = 6;

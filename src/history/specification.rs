@@ -14,7 +14,7 @@ use super::record::{Answer, Operation, Status};
 pub struct ExpectedResult<'a> {
     /// The command's result code.
     pub status: Status,
-    /// The numeric result, as in [`Answer`].
+    /// The expected number in the reply, such as an increment's result or an append's new length; see [`Answer`].
     pub number: i64,
     /// The command's effect on the key.
     pub change: KeyEffect<'a>,

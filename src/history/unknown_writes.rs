@@ -11,23 +11,23 @@ use super::record::{Operation, Record};
 /// The writes of unknown outcome on one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnknownWrites<'a> {
-    classes: Vec<WriteClass<'a>>,
+    classes: Vec<IdenticalWrites<'a>>,
 }
 
 /// A set of identical writes of unknown outcome.
 #[derive(Clone, Debug)]
-struct WriteClass<'a> {
+struct IdenticalWrites<'a> {
     operation: &'a Operation,
     /// The invocation time of each write, ascending.
     invoked_at: Vec<Time>,
 }
 
 /// The number of writes assumed to have executed, for each class of identical writes.
-pub(super) type ExecutedCounts = Vec<u32>;
+pub(super) type ExecutedWriteCounts = Vec<u32>;
 
 impl<'a> UnknownWrites<'a> {
     pub(super) fn from_records(records: &[&'a Record]) -> Self {
-        let mut classes: Vec<WriteClass<'_>> = Vec::new();
+        let mut classes: Vec<IdenticalWrites<'_>> = Vec::new();
         let mut unknown: Vec<&Record> =
             records.iter().copied().filter(|record| record.is_open()).collect();
         unknown.cold_sort_by_key(|record| record.invoked);
@@ -35,7 +35,9 @@ impl<'a> UnknownWrites<'a> {
             let operation = &record.operation;
             match classes.iter_mut().find(|class| class.operation == operation) {
                 Some(class) => class.invoked_at.push(record.invoked),
-                None => classes.push(WriteClass { operation, invoked_at: vec![record.invoked] }),
+                None => {
+                    classes.push(IdenticalWrites { operation, invoked_at: vec![record.invoked] });
+                }
             }
         }
         Self { classes }
@@ -45,11 +47,11 @@ impl<'a> UnknownWrites<'a> {
         self.classes.is_empty()
     }
 
-    pub(super) fn none_executed(&self) -> ExecutedCounts {
+    pub(super) fn none_executed(&self) -> ExecutedWriteCounts {
         vec![0; self.classes.len()]
     }
 
-    /// Returns the operation of the set of identical writes with index `class`.
+    /// Returns the operation shared by the identical writes of unknown outcome in set number `class`.
     pub(super) fn operation(&self, class: usize) -> &'a Operation {
         self.classes[class].operation
     }
@@ -65,10 +67,10 @@ impl<'a> UnknownWrites<'a> {
         })
     }
 
-    /// Returns each set of identical writes that still has a write, not counted in `used`, that was invoked by `until`.
+    /// Returns one candidate per set of identical unknown-outcome writes that has an unused write invoked by `until`.
     pub(super) fn available_classes(
         &self,
-        used: &ExecutedCounts,
+        used: &ExecutedWriteCounts,
         until: Time,
     ) -> impl Iterator<Item = (usize, &'a Operation)> {
         self.classes.iter().zip(used).enumerate().filter_map(move |(position, (class, &used))| {
@@ -83,7 +85,8 @@ pub(super) const fn is_blind_write(operation: &Operation) -> bool {
     matches!(operation, Operation::Put { .. } | Operation::Delete)
 }
 
-/// Whether `one` has used no more writes of any class than `other`, and so can reach every state that `other` can.
-pub(super) fn dominates(one: &ExecutedCounts, other: &ExecutedCounts) -> bool {
+/// Whether `one` has used up no more of each unknown-outcome write than `other`, and so can reach every state that
+/// `other` can.
+pub(super) fn dominates(one: &ExecutedWriteCounts, other: &ExecutedWriteCounts) -> bool {
     one.iter().zip(other).all(|(one, other)| one <= other)
 }

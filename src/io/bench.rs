@@ -28,8 +28,8 @@ pub struct LogAppender {
     pending_segments: usize,
     /// The following scratch buffers are reused, and are empty between batches.
     queued_writes: Vec<SegmentWrite>,
-    events: Vec<Completion>,
-    wanted_segments: Vec<SegmentId>,
+    completions: Vec<Completion>,
+    segments_to_create: Vec<SegmentId>,
 }
 
 impl LogAppender {
@@ -41,7 +41,7 @@ impl LogAppender {
         let (mut ring, waker) = (Ring::io_uring(256, Features::ALL)?, Notifier::new()?);
         ring.watch(0, &waker, Interest::Readable);
         let disk = Disk::open(directory, segment_bytes, true, &[], &waker)?;
-        let log = Log::new(LogConfig { identity: LogOwner::default(), segment_bytes, seed: 1 });
+        let log = Log::new(LogConfig { owner: LogOwner::default(), segment_bytes, seed: 1 });
         Ok(Self {
             ring,
             log,
@@ -50,15 +50,15 @@ impl LogAppender {
             last_index: Index::ZERO,
             pending_segments: 0,
             queued_writes: Vec::new(),
-            events: Vec::new(),
-            wanted_segments: Vec::new(),
+            completions: Vec::new(),
+            segments_to_create: Vec::new(),
         })
     }
 
     /// Appends `batches` batches, `in_flight` at a time, and waits until they are durable. Each batch has one entry of
     /// `payload` per group.
     pub fn append(&mut self, groups: u32, payload: &Bytes, batches: u64, in_flight: usize) {
-        let Self { ring, log, disk, waker, last_index, pending_segments, events, .. } = self;
+        let Self { ring, log, disk, waker, last_index, pending_segments, completions, .. } = self;
         let end = Index(last_index.0 + batches);
         while *last_index < end || log.has_staged() || log.in_flight() > 0 || *pending_segments > 0
         {
@@ -74,15 +74,15 @@ impl LogAppender {
             for SegmentWrite { id: write, segment, offset, bytes } in self.queued_writes.drain(..) {
                 disk.write(LogWrite { write_id: write, segment, offset, bytes });
             }
-            log.segments_to_create(&mut self.wanted_segments);
-            *pending_segments += self.wanted_segments.len();
-            self.wanted_segments.drain(..).for_each(|segment| disk.prepare_segment(segment));
+            log.segments_to_create(&mut self.segments_to_create);
+            *pending_segments += self.segments_to_create.len();
+            self.segments_to_create.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);
             ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
-            ring.take_completions(events);
-            for event in events.drain(..) {
+            ring.take_completions(completions);
+            for event in completions.drain(..) {
                 if let Completion::FileIoDone(transfer, result) = event {
-                    disk.complete(transfer, result, |input| handle_disk_input(log, &input));
+                    disk.complete_io(transfer, result, |input| handle_disk_input(log, &input));
                 } else {
                     waker.reset();
                     ring.watch(0, &*waker, Interest::Readable);

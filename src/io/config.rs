@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use sunstar_admin::Archiver;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_peering::{FoundingConfig, InitialLaneCounts};
-use sunstar_placement::{NodeInfo, Overrides, ShardMap};
+use sunstar_placement::{NodeInfo, PolicyOverrides, ShardMap};
 
 use super::rdb_export::Exporter;
 use super::reloader::Reloader;
@@ -22,8 +22,8 @@ pub struct NodeConfig {
     pub cluster: ClusterId,
     /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
     /// determines `cluster`, `initial_groups` and `shard_map` during startup.
-    pub founding: Option<FoundingConfig>,
-    /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `founding`.
+    pub bootstrap: Option<FoundingConfig>,
+    /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `bootstrap`.
     pub initial_lanes: InitialLaneCounts,
     /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,
@@ -41,7 +41,7 @@ pub struct NodeConfig {
     pub cpu_quota: Option<usize>,
     /// Whether the CPUs are shared with other processes, which disables pinning and busy polling.
     pub overprovisioned: bool,
-    /// Bytes of state the node may hold, divided evenly among its cores.
+    /// The memory limit in bytes for the node's state machines, divided evenly among its cores.
     pub memory_bytes: u64,
     /// The shard map from bootstrap or from joining. A newer map in the data directory overrides it.
     pub shard_map: ShardMap,
@@ -49,16 +49,16 @@ pub struct NodeConfig {
     pub initial_groups: u32,
     /// Whether this node lets the cluster move slots between groups automatically.
     pub auto_placement: bool,
-    /// Whether a cluster bootstrapped by this node balances data size and load.
+    /// Whether a cluster bootstrapped by this node automatically rebalances itself by data size and load.
     pub auto_balance: bool,
     /// The size beyond which the cluster splits a group, if the operator has chosen one.
     pub group_bytes_max: Option<u64>,
     /// The node's zone: the nodes that may fail together with it. Empty if unknown.
     pub zone: String,
     /// The command-line flags that this node was given for the cluster's placement policy.
-    pub placement_policy: Overrides,
+    pub placement_policy: PolicyOverrides,
     /// The highest cluster version that may be activated.
-    pub version_max: ClusterVersion,
+    pub cluster_version_max: ClusterVersion,
     /// How long a follower waits for its leader.
     pub election_timeout: Micros,
     /// The interval between a leader's heartbeats while it has work in flight.
@@ -69,7 +69,7 @@ pub struct NodeConfig {
     pub segment_bytes: u64,
     /// Whether new segments are filled with zeros, and not only allocated.
     pub zeroes_segments: bool,
-    /// How long a core polls after work before it sleeps, µs; 0 sleeps at once, as does `overprovisioned`.
+    /// The µs that an idle core busy-polls before it sleeps. With 0, or with `overprovisioned`, it does not poll.
     pub idle_poll_time_us: u64,
     /// The kernel interface used for I/O.
     pub io_backend: IoBackend,
@@ -86,7 +86,7 @@ pub struct NodeConfig {
     /// Reloads the passwords and certificates while the node runs.
     pub reloader: Reloader,
     /// The function that creates the RDB file for `SYNC`.
-    pub exporter: Option<Exporter>,
+    pub rdb_exporter: Option<Exporter>,
     /// Takes scheduled backups.
     pub archiver: Option<Archiver>,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
@@ -110,7 +110,7 @@ pub enum IoBackend {
 pub enum ReactorBackend {
     /// One ring per core, with every feature that the kernel offers.
     IoUring,
-    /// One ring per core, with the features of Linux 5.11 only.
+    /// One `io_uring` per core, restricted to the features of Linux 5.11.
     IoUringBasic,
 }
 
@@ -163,7 +163,7 @@ impl RespConfig {
     }
 
     /// Whether some listener answers `MOVED`.
-    pub(super) fn redirects(&self) -> bool {
+    pub(super) fn redirects_clients(&self) -> bool {
         self.all_listeners().any(|(_, forwards)| !forwards)
     }
 
@@ -173,8 +173,7 @@ impl RespConfig {
         join_addresses(self.listeners.iter())
     }
 
-    /// The addresses to which Sentinel sends clients: those of the listeners that forward,
-    /// separated by commas.
+    /// Returns the comma-separated addresses for Sentinel replies: the listeners that forward instead of redirecting.
     pub(super) fn sentinel_addresses(&self) -> Option<String> {
         let forwarding = self.all_listeners().filter(|(_, forwards)| *forwards);
         join_addresses(forwarding.map(|(listener, _)| listener))
@@ -198,7 +197,7 @@ impl Default for NodeConfig {
         Self {
             node: node.id,
             cluster: ClusterId(7),
-            founding: None,
+            bootstrap: None,
             initial_lanes: InitialLaneCounts::default(),
             data_dir: PathBuf::new(),
             client_addr: any_port,
@@ -215,8 +214,8 @@ impl Default for NodeConfig {
             auto_balance: false,
             group_bytes_max: None,
             zone: String::new(),
-            placement_policy: Overrides::default(),
-            version_max: ClusterVersion::NEWEST,
+            placement_policy: PolicyOverrides::default(),
+            cluster_version_max: ClusterVersion::NEWEST,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
             lease_drift_percent: 0,
@@ -230,7 +229,7 @@ impl Default for NodeConfig {
             resp: None,
             security: Security::default(),
             reloader: Reloader::default(),
-            exporter: None,
+            rdb_exporter: None,
             archiver: None,
             backup_rate: None,
         }

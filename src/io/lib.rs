@@ -53,7 +53,7 @@ pub use system::allocator::Allocator;
 
 // The request and response types of the administration port.
 pub use sunstar_reactor::{
-    EpochView, GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress,
-    GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,
-    VoterOverride,
+    GroupError, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupRefusal,
+    MapHistoryEntry, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
+    SurvivingReplica, VoterOverride,
 };

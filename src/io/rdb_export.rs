@@ -18,20 +18,20 @@ pub type Exporter = fn(&BackupSource) -> Result<File, String>;
 
 /// An RDB file that a background thread creates and streams. After this handle is dropped, the thread exits once the
 /// file is complete.
-pub(crate) struct Export {
+pub(crate) struct RdbExport {
     chunks: Receiver<Chunk>,
     /// A channel that disconnects when creating the file has finished or failed.
     creation_done: Receiver<()>,
 }
 
-/// The next part of an export for its client.
+/// A chunk of an RDB file that is streamed to a client, or the stream's final result.
 pub(crate) enum Chunk {
     /// Bytes of the reply: the file's length in RESP, and then its contents.
     Bytes(Vec<u8>),
     End(Result<(), String>),
 }
 
-impl Export {
+impl RdbExport {
     pub(crate) fn start(
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
@@ -40,7 +40,7 @@ impl Export {
         let run = move || {
             let file = make();
             // Release unused memory first, because a slow client may block this thread for long.
-            allocator::purge();
+            allocator::release_free_pages();
             drop(creation_guard);
             let result =
                 file.and_then(|file| send_file(file, &sender).map_err(|it| it.to_string()));

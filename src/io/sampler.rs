@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_admin::{BackupThread, Detail, Query, QuerySender, SamplerOutput, readmission, submit};
+use sunstar_admin::{
+    BackupThread, Query, QuerySender, SamplerOutput, StatusDetail, readmission, submit_query,
+};
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{
     DiskSpace, HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample,
@@ -40,13 +42,13 @@ struct SamplerThread {
     cpuset: Vec<usize>,
     reports_load: bool,
     clock: Clock,
-    inbox: QuerySender,
+    query_sender: QuerySender,
     /// Sends the nodes whose connections were rejected to the readmission thread.
     readmission_sender: Sender<Vec<(NodeId, bool)>>,
     backup_thread: BackupThread,
     /// The configured part (zone, cores, flags) of the node state that is reported to the shard master.
     configured_state: NodeState,
-    plan_status: Option<Arc<PlanStatus>>,
+    master_response: Option<Arc<PlanStatus>>,
 }
 
 impl Sampler {
@@ -54,7 +56,7 @@ impl Sampler {
         config: &NodeConfig,
         clock: Clock,
         recovery: Arc<RecoveryProgress>,
-        inbox: QuerySender,
+        query_sender: QuerySender,
     ) -> io::Result<Self> {
         let uptime = Micros::from_secs(clock.uptime_seconds());
         let started_at = WallTime(clock.wall_time(clock.now()).0.saturating_sub(uptime.0));
@@ -72,8 +74,8 @@ impl Sampler {
             cpuset: config.cpuset.clone(),
             reports_load: config.auto_placement,
             clock,
-            readmission_sender: readmission::spawn_thread(inbox.clone())?,
-            backup_thread: BackupThread::start(config.node, config.archiver, inbox.clone())?,
+            readmission_sender: readmission::spawn_thread(query_sender.clone())?,
+            backup_thread: BackupThread::start(config.node, config.archiver, query_sender.clone())?,
             configured_state: NodeState {
                 zone: config.zone.clone(),
                 flags: config.placement_policy.clone(),
@@ -81,8 +83,8 @@ impl Sampler {
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
-            plan_status: None,
-            inbox,
+            master_response: None,
+            query_sender,
         };
         let (running, stopped) = flume::bounded(0);
         threads::spawn("sampler", move || {
@@ -99,8 +101,10 @@ impl Sampler {
 
 impl SamplerThread {
     fn sample(&mut self, stopped: &Receiver<()>) {
-        let answer =
-            submit(&self.inbox, |responder| Query::Status { detail: Detail::Usage, responder });
+        let answer = submit_query(&self.query_sender, |responder| Query::Status {
+            detail: StatusDetail::SlotUsage,
+            responder,
+        });
         // Keep waiting for the same query, so that queries do not pile up behind a hung core.
         while !stopped.is_disconnected() {
             match answer.recv_timeout(SAMPLING_PERIOD) {
@@ -121,7 +125,7 @@ impl SamplerThread {
         let host_stats = with_process_usage(HostStats { disk_space, wall_time, ..self.host_stats });
         let sample = report.map(|it| Sample::new(it, host_stats));
         let reported = sample.as_ref().filter(|_| self.reports_load);
-        let load = reported.and_then(|it| self.monitor.load_since_last(now, it));
+        let load = reported.and_then(|it| self.monitor.load_since_last_sample(now, it));
         let load_forecast = load
             .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
         let is_sampled = sample.is_some();
@@ -129,14 +133,14 @@ impl SamplerThread {
         let tasks = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
             let nodes = refused.into_iter().map(|it| (it, tasks.readmit.contains(&it)));
-            // If the readmission thread is busy, the next sample reports these nodes again.
+            // A failed send is harmless: the next sample passes the rejected nodes to the readmission thread again.
             _ = self.readmission_sender.try_send(nodes.collect());
         }
         self.backup_thread.submit(tasks);
-        let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());
+        let (encoded_digest, master_response) = (digest.encode(), self.master_response.clone());
         let (digest, load_forecast) = (Arc::new(digest), load_forecast.map(|it| *it));
-        let output = Arc::new(SamplerOutput { digest, host_stats, load_forecast, plan_status });
-        self.inbox.post(Query::PublishSample { output, encoded_digest });
+        let output = Arc::new(SamplerOutput { digest, host_stats, load_forecast, master_response });
+        self.query_sender.send(Query::PublishSample { output, encoded_digest });
     }
 
     /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
@@ -149,12 +153,13 @@ impl SamplerThread {
         let mut plan_status =
             *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
         let tasks = std::mem::take(&mut plan_status.chores);
-        self.plan_status = Some(Arc::new(plan_status));
+        self.master_response = Some(Arc::new(plan_status));
         Some(tasks)
     }
 
     fn query(&self, request: MasterRequest) -> Option<PlacementView> {
-        let response = submit(&self.inbox, |responder| Query::ReportToMaster(request, responder));
+        let response =
+            submit_query(&self.query_sender, |responder| Query::ReportToMaster(request, responder));
         match response.recv_timeout(MASTER_TIMEOUT) {
             Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,

@@ -15,13 +15,13 @@ pub struct Security {
     /// How strictly TLS is enforced, if the node has a certificate.
     pub tls_mode: TlsMode,
     /// Ports that [`TlsMode::Require`] does not apply to.
-    pub plain_ports: Vec<Port>,
+    pub plaintext_ports: Vec<Port>,
 }
 
 /// The stages of a migration from plaintext to TLS. Nodes in adjacent stages interoperate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
-    /// Accepts plain and TLS connections, and connects without TLS.
+    /// Inbound connections may use TLS or plaintext; outbound connections use plaintext.
     Allow,
     /// Accepts plain and TLS connections, and connects with TLS.
     Prefer,
@@ -51,7 +51,7 @@ impl Default for Security {
             handshakes_max: 4_096,
             tls: None,
             tls_mode: TlsMode::Require,
-            plain_ports: Vec::new(),
+            plaintext_ports: Vec::new(),
         }
     }
 }
@@ -63,7 +63,9 @@ impl Security {
     }
 
     /// Whether `port` accepts connections without TLS.
-    pub fn accepts_plain(&self, port: Port) -> bool {
-        self.tls.is_none() || self.tls_mode != TlsMode::Require || self.plain_ports.contains(&port)
+    pub fn accepts_plaintext(&self, port: Port) -> bool {
+        self.tls.is_none()
+            || self.tls_mode != TlsMode::Require
+            || self.plaintext_ports.contains(&port)
     }
 }

@@ -60,16 +60,16 @@ mod state;
 
 pub use planted::PLANTED_BUGS;
 pub use sunstar_meter::Progress;
-pub use sunstar_store::effects::Event;
+pub use sunstar_store::effects::PubSubEvent;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{
-    DataSize, EVICTION_RANK_MIN, Evictable, EvictionGoal, Import, SNAPSHOT_PAGES, SlotCounts,
-    SlotState,
+    DataSize, EVICTION_RANK_MIN, Evictable, EvictionGoal, ImportProgress, SNAPSHOT_PAGE_COUNT,
+    SlotCounts, SlotState,
 };
 pub use sunstar_store::transfer::{
-    PieceAddress, PieceError, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
-    StreamedSlot, round_base_hash,
+    PieceError, PieceSummary, RoutingHeader, SlotContent, SlotError, SlotExport, SlotPieces,
+    StreamedSlot, backup_base_hash,
 };
 pub use sunstar_txn::locks::WaitNotice;
 
@@ -80,7 +80,7 @@ pub use self::api::limits::Limits;
 pub use self::api::lookups::LookupCounts;
 pub use self::api::memory_budget::{DataLimit, RequiredMemory, SizeLimit};
 #[doc(hidden)]
-pub use self::calls::named_keys::{first_key, lock_for_key, named_keys};
+pub use self::calls::named_keys::{collect_declared_locks, first_key, lock_for_key};
 pub use self::commands::entry::dry_run::predict_requests;
 pub use self::commands::legacy::is_allowed_when_full;
 pub use self::commands::trial_run::{KeyCopyCache, ResumeContext, TrialRun, TrialRunConfig};
@@ -94,4 +94,4 @@ pub use self::snapshot::decisions::CommitDecisions;
 pub use self::snapshot::garbage_queue::GarbageQueue;
 pub use self::snapshot::restore::{RestoreError, Restorer};
 pub use self::snapshot::writer::Snapshot;
-pub use self::state::session::{SESSION_IDLE_MAX, SessionView};
+pub use self::state::session::{SESSION_IDLE_MAX, SessionSummary};

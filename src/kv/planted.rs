@@ -45,7 +45,7 @@ sunstar_base::planted_bugs! {
     HeldRunsLater,
     /// A command runs although its pipeline's lock has expired.
     LapsedClaimEntered,
-    /// A prepared slot's requests are refused for lack of memory, although their transaction has committed.
+    /// A slot rejects its prepared writes for lack of memory, although their transaction has committed.
     RunNeedsRoom,
     /// Prepared writes are committed with the right time but with different random numbers.
     RunDrawsAnew,
@@ -57,7 +57,7 @@ sunstar_base::planted_bugs! {
     HeldNeighbourUsed,
     /// Each status query renews an abandoned transaction's lock, so the transaction never expires.
     AskingRenewsHold,
-    /// The version stamp of a missing key is unchanged after the key was created and deleted again.
+    /// A lock-free read across groups does not notice that a missing key was created and deleted again meanwhile.
     StampMissesRemovals,
     /// A command on all keys of one group does not wait for locks.
     KeyspaceIgnoresHolds,

@@ -54,7 +54,7 @@ pub(super) enum CommandResult<'a> {
     /// A result in the native client's format.
     Completed(Completion<'a>),
     /// A Redis-protocol error reply. The command was not executed.
-    Refused {
+    ErrorReply {
         ticket: u64,
         /// The error message, starting with its code.
         message: &'a str,
@@ -74,11 +74,12 @@ impl<'a> CommandResult<'a> {
             Ok(Token::Integer(number)) => applied(Effect::Done, number, &[]),
             Ok(Token::Bulk(value)) => applied(Effect::Done, 0, value),
             Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
-            Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => Self::Refused {
+            Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => Self::ErrorReply {
                 ticket,
                 message: str::from_utf8(error).unwrap_or("an unreadable error"),
             },
-            // The outcome is unknown: `UNCERTAIN` is a gateway timeout, and no workload expects an array reply.
+            // An `UNCERTAIN` error (a gateway timeout) or an array, which no workload expects, counts as an unknown
+            // outcome.
             _ => completed(Outcome::Unknown(Doubt::TimedOut)),
         }
     }
@@ -86,7 +87,7 @@ impl<'a> CommandResult<'a> {
     pub(super) const fn ticket(&self) -> u64 {
         match self {
             Self::Completed(completion) => completion.ticket,
-            Self::Refused { ticket, .. } => *ticket,
+            Self::ErrorReply { ticket, .. } => *ticket,
         }
     }
 
@@ -94,7 +95,7 @@ impl<'a> CommandResult<'a> {
     pub(super) fn record(&self, begun: history::Begun, completed: Time) -> history::Record {
         match self {
             Self::Completed(completion) => completion.record(begun, completed),
-            Self::Refused { message, .. } => {
+            Self::ErrorReply { message, .. } => {
                 let outcome = history::Outcome::Rejected { reason: (*message).to_owned() };
                 begun.ended(SessionId::default(), Sequence::default(), completed, outcome)
             }

@@ -17,8 +17,8 @@ use sunstar_cli::seconds::parse_duration;
 use sunstar_cli::{byte_size, ports};
 use sunstar_client::{Access, Options};
 
-use super::data_types::{DataType, TypeWorkload};
-use super::sweep::{RateResult, TABLE_HEADER, sweep};
+use super::data_types::{DataType, DataTypeWorkload};
+use super::sweep::{RateResult, TABLE_HEADER, sweep_rates};
 use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
 /// An alias that makes clap treat the list as one flag value instead of several.
@@ -78,7 +78,7 @@ struct Arguments {
     #[arg(long, value_enum, default_value = "uniform")]
     distribution: DistributionName,
     /// Size of each value written or appended, such as 100 or 1KiB.
-    #[arg(long, default_value_t = 16, value_parser = value_size)]
+    #[arg(long, default_value_t = 16, value_parser = parse_value_size)]
     value_size: usize,
     /// Skip filling every key before a workload that reads; reads may then find no value.
     #[arg(long)]
@@ -245,7 +245,7 @@ Exit codes: 0 every command was answered; 1 some were rejected or have an unknow
 pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
     let cause = format!("the workload {} does not use it here", arguments.workload().name());
-    warn_of_unused(program, matches, &arguments.unused_options(), &cause);
+    warn_of_ignored_flags(program, matches, &arguments.unused_options(), &cause);
     match run_benchmark(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -257,7 +257,7 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
 }
 
 /// Warns that each option in `ids` given on the command line has no effect, for the reason `cause`.
-pub fn warn_of_unused(program: &str, matches: &ArgMatches, ids: &[&str], cause: &str) {
+pub fn warn_of_ignored_flags(program: &str, matches: &ArgMatches, ids: &[&str], cause: &str) {
     for id in ids.iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
         eprintln!("{program}: warning: --{} has no effect: {cause}", id.replace('_', "-"));
     }
@@ -268,8 +268,8 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = build_options(arguments, arguments.access.read()?);
     let (_, data_type) = arguments.workload().workload_and_type();
-    let type_workload =
-        data_type.map(|data_type| TypeWorkload { data_type, elements_per_key: arguments.elements });
+    let type_workload = data_type
+        .map(|data_type| DataTypeWorkload { data_type, elements_per_key: arguments.elements });
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, &options, type_workload, rates);
     }
@@ -281,15 +281,15 @@ fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
         .map_err(|error| error.to_string())?;
     arguments.output.print(&report);
     if let Some(path) = &arguments.hgrm {
-        write_file(path, &report.hgrm())?;
+        write_file(path, &report.to_hdr_histogram_text())?;
     }
-    Ok(report.is_clean())
+    Ok(report.all_succeeded())
 }
 
 fn measure_sweep(
     arguments: &Arguments,
     options: &LoadOptions,
-    type_workload: Option<TypeWorkload>,
+    type_workload: Option<DataTypeWorkload>,
     rates: &[u64],
 ) -> Result<bool, String> {
     if rates.is_empty() {
@@ -311,11 +311,11 @@ fn measure_sweep(
         super::run_with_data_type(options, type_workload, &mut keep_running)
             .map_err(|error| error.to_string())
     };
-    let points = sweep(options, rates, &mut run, &mut on_results)?;
+    let points = sweep_rates(options, rates, &mut run, &mut on_results)?;
     if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
         eprintln!("first failure: {failure}");
     }
-    Ok(points.iter().all(|point| point.report.is_clean()))
+    Ok(points.iter().all(|point| point.report.all_succeeded()))
 }
 
 impl OutputFormat {
@@ -381,7 +381,7 @@ fn build_options(arguments: &Arguments, auth_and_tls: Access) -> LoadOptions {
 ///
 /// # Errors
 /// If `text` is not a size, or exceeds the largest value that the benchmark writes.
-pub fn value_size(text: &str) -> Result<usize, String> {
+pub fn parse_value_size(text: &str) -> Result<usize, String> {
     let size = usize::try_from(byte_size::parse(text)?).ok().filter(|&size| size <= VALUE_MAX);
     size.ok_or_else(|| {
         format!("the values of a load have at most {}", byte_size::format(VALUE_MAX as u64))
@@ -406,7 +406,7 @@ mod tests {
         assert_eq!(options.targets, ["127.0.0.1:7", "a:8"]);
         assert_eq!(options.value_size, 1_024);
         assert_eq!((options.workload, options.read_percent), (Workload::Mixed, 90));
-        assert!(value_size("2MiB").is_err() && ports::parse_target("host").is_err());
+        assert!(parse_value_size("2MiB").is_err() && ports::parse_target("host").is_err());
     }
 
     #[test]

@@ -17,15 +17,15 @@ pub(super) enum DataType {
 
 /// A workload on one Redis data type. Each key holds about `elements_per_key` elements.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TypeWorkload {
+pub(super) struct DataTypeWorkload {
     pub(super) data_type: DataType,
     pub(super) elements_per_key: u32,
 }
 
-pub(super) struct Operands<'a> {
+pub(super) struct CommandArgs<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
-    /// The element's index, less than `TypeWorkload::elements_per_key`.
+    /// The element's index, less than `DataTypeWorkload::elements_per_key`.
     pub(super) element_index: u32,
     pub(super) score: usize,
 }
@@ -41,7 +41,7 @@ const WRITING_SCRIPT: &[u8] =
     b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])";
 const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 
-impl TypeWorkload {
+impl DataTypeWorkload {
     /// Returns the key prefix. Each type has its own, so that different workloads can run on the same cluster.
     pub(super) const fn prefix(self) -> Prefix {
         match self.data_type {
@@ -59,7 +59,7 @@ impl TypeWorkload {
         self,
         access: Operation,
         is_native: bool,
-        Operands { key, value, element_index, score }: &Operands<'_>,
+        CommandArgs { key, value, element_index, score }: &CommandArgs<'_>,
         call: &mut Vec<u8>,
     ) {
         let mut numbers = [itoa::Buffer::new(); 2];
@@ -103,7 +103,7 @@ impl TypeWorkload {
     }
 
     /// Returns whether a list needs trimming after a write returned `length`.
-    pub(super) fn is_too_long(self, length: i64) -> bool {
+    pub(super) fn needs_list_trim(self, length: i64) -> bool {
         self.data_type == DataType::List && length > self.elements_per_key.into()
     }
 }

@@ -2,12 +2,12 @@
 
 use hdrhistogram::Histogram;
 use sunstar_base::{Micros, Time};
-use sunstar_cli::ports::{PROBE_DELAY, describe_mismatch};
+use sunstar_cli::ports::{PROBE_DELAY, describe_wrong_ports};
 use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, CommandResult};
-use super::data_types::TypeWorkload;
+use super::data_types::DataTypeWorkload;
 use super::generator::{CommandGenerator, CommandKind, CommandPlan};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
@@ -22,10 +22,10 @@ pub(super) struct Engine<'a, C> {
     generator: CommandGenerator,
     /// Whether the native client's results hold RESP replies, which may be errors.
     has_resp_results: bool,
-    /// The in-flight commands, indexed by ticket.
+    /// The in-flight commands, indexed by the ID (ticket) with which each was submitted.
     pending_commands: Vec<PendingCommand>,
     /// The indexes of the in-flight command table that are unused.
-    free_tickets: Vec<u32>,
+    free_command_indexes: Vec<u32>,
     in_flight: usize,
     /// The client that gets the next open-loop command, in round-robin order.
     next_client: usize,
@@ -37,8 +37,8 @@ pub(super) struct Engine<'a, C> {
 
 struct ClientState<C> {
     client: C,
-    outstanding: usize,
-    outstanding_max: usize,
+    in_flight: usize,
+    in_flight_max: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,25 +56,25 @@ struct RunStats {
     errors: u64,
     unknown_outcomes: u64,
     first_failure: Option<String>,
-    /// When the last counted command was answered.
+    /// When the last reply arrived for a command that is included in the statistics.
     last_reply_at: Time,
     /// The latencies since the last progress report.
     recent_latencies: Histogram<u64>,
     /// The latencies up to the last progress report.
-    earlier_latencies: Histogram<u64>,
+    reported_latencies: Histogram<u64>,
 }
 
 impl<'a, C: Client> Engine<'a, C> {
     pub(super) fn connect(
         options: &'a LoadOptions,
-        type_workload: Option<TypeWorkload>,
+        type_workload: Option<DataTypeWorkload>,
     ) -> Result<Self, LoadError> {
         let mut clients = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
             let rest = usize::from(number < options.in_flight % options.connections);
-            let outstanding_max = options.in_flight / options.connections + rest;
+            let in_flight_max = options.in_flight / options.connections + rest;
             let client = C::new(options, number);
-            clients.push(ClientState { client, outstanding: 0, outstanding_max });
+            clients.push(ClientState { client, in_flight: 0, in_flight_max });
         }
         let plan = CommandGenerator::new(options, type_workload).preload_command(0);
         let unused = PendingCommand { plan, started_at: Time(0) };
@@ -92,7 +92,7 @@ impl<'a, C: Client> Engine<'a, C> {
             generator: CommandGenerator::new(options, type_workload),
             has_resp_results: type_workload.is_some() && options.protocol == Protocol::Native,
             pending_commands: vec![unused; options.in_flight],
-            free_tickets: (0..ticket_count).rev().collect(),
+            free_command_indexes: (0..ticket_count).rev().collect(),
             in_flight: 0,
             next_client: 0,
             warmup_end: Time(u64::MAX),
@@ -122,7 +122,8 @@ impl<'a, C: Client> Engine<'a, C> {
                 return Err(unreachable(client_options.operation_timeout, server_error));
             }
             if doubt_at.take_if(|at| now >= *at).is_some() {
-                let wrong = describe_mismatch(targets, *protocol != Protocol::Native, auth_and_tls);
+                let wrong =
+                    describe_wrong_ports(targets, *protocol != Protocol::Native, auth_and_tls);
                 let no_cluster = server_error.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
                     return Err(unreachable(PROBE_DELAY, Some(cause)));
@@ -157,7 +158,11 @@ impl<'a, C: Client> Engine<'a, C> {
         let start = self.clock.now();
         self.warmup_end = start + self.options.warmup;
         let mut end = self.warmup_end + self.options.duration;
-        let mut timer = ProgressTimer { next_at: start + SECOND, last_at: start, last_ops: 0 };
+        let mut timer = ProgressTimer {
+            next_report_at: start + SECOND,
+            last_report_at: start,
+            ops_at_last_report: 0,
+        };
         let mut cpu_before = None;
         let mut intended = start;
         while self.clock.now() < end || self.in_flight > 0 || intended < end {
@@ -169,16 +174,17 @@ impl<'a, C: Client> Engine<'a, C> {
                 Some(rate) => self.fill_open_loop(now, end, rate, start, &mut intended),
                 None => self.fill_closed_loop(now, end, &mut intended),
             };
-            self.poll_once(wake.min(timer.next_at));
-            if self.clock.now() >= timer.next_at && !keep_running(self.progress(start, &mut timer))
+            self.poll_once(wake.min(timer.next_report_at));
+            if self.clock.now() >= timer.next_report_at
+                && !keep_running(self.progress_report(start, &mut timer))
             {
                 end = end.min(self.clock.now());
-                // An open loop that is behind schedule drops the commands that it has not started.
+                // When stopped early, a fixed-rate run that is behind schedule drops the commands that it has not started.
                 intended = end;
             }
         }
         let cpu = process_cpu_time().0 - cpu_before.unwrap_or_default().0;
-        let report = self.report(end, Micros(cpu));
+        let report = self.final_report(end, Micros(cpu));
         let now = self.clock.now();
         let recorded = self.recorder.take().map_or(Ok(()), |recorder| recorder.finish(now));
         self.shut_down();
@@ -193,7 +199,7 @@ impl<'a, C: Client> Engine<'a, C> {
         }
         for position in 0..self.clients.len() {
             while self.has_capacity(position) {
-                let choice = self.generator.next_plan();
+                let choice = self.generator.plan_next_command();
                 self.start_command(position, choice, now, now);
             }
         }
@@ -212,7 +218,7 @@ impl<'a, C: Client> Engine<'a, C> {
     ) -> Time {
         while *intended <= now && *intended < end {
             let Some(position) = self.next_free_client() else { return Time(u64::MAX) };
-            let choice = self.generator.next_plan();
+            let choice = self.generator.plan_next_command();
             self.start_command(position, choice, *intended, now);
             self.stats.started_commands += 1;
             *intended = start + Micros(self.stats.started_commands * 1_000_000 / rate);
@@ -222,7 +228,7 @@ impl<'a, C: Client> Engine<'a, C> {
 
     fn has_capacity(&self, position: usize) -> bool {
         let client = &self.clients[position];
-        client.outstanding < client.outstanding_max
+        client.in_flight < client.in_flight_max
     }
 
     /// Returns the next client, in round-robin order, that is below its in-flight limit.
@@ -238,14 +244,14 @@ impl<'a, C: Client> Engine<'a, C> {
     }
 
     fn start_command(&mut self, position: usize, plan: CommandPlan, started_at: Time, now: Time) {
-        let ticket_id = self.free_tickets.pop().expect("shares add up to the slots");
+        let ticket_id = self.free_command_indexes.pop().expect("shares add up to the slots");
         self.pending_commands[ticket_id as usize] = PendingCommand { plan, started_at };
         let state = &mut self.clients[position];
-        state.outstanding += 1;
+        state.in_flight += 1;
         self.in_flight += 1;
         let ticket = u64::from(ticket_id);
         let recorder = &mut self.recorder;
-        self.generator.with_command(plan, |command| {
+        self.generator.build_and_submit(plan, |command| {
             if let Some(recorder) = recorder {
                 recorder.record_start(ticket, position as u64, &command, now);
             }
@@ -275,7 +281,7 @@ impl<'a, C: Client> Engine<'a, C> {
 
     fn collect_results(&mut self, position: usize, now: Time) {
         let state = &mut self.clients[position];
-        // Reread the clock, so that the history never dates a reply earlier than it was received.
+        // Reread the clock, so that the history file never records a reply as received earlier than it was.
         let taken = self.recorder.as_ref().map(|_| self.clock.now());
         while let Some(ended) = state.client.take_ended() {
             let ended = match ended {
@@ -291,8 +297,8 @@ impl<'a, C: Client> Engine<'a, C> {
             }
             let index = u32::try_from(ended.ticket()).expect("a place in slots");
             let slot = self.pending_commands[index as usize];
-            self.free_tickets.push(index);
-            state.outstanding -= 1;
+            self.free_command_indexes.push(index);
+            state.in_flight -= 1;
             self.in_flight -= 1;
             if let CommandResult::Completed(completion) = &ended
                 && let Outcome::Applied(applied) = &completion.outcome
@@ -307,13 +313,13 @@ impl<'a, C: Client> Engine<'a, C> {
         }
     }
 
-    fn progress(&mut self, start: Time, timer: &mut ProgressTimer) -> Progress {
+    fn progress_report(&mut self, start: Time, timer: &mut ProgressTimer) -> Progress {
         let now = self.clock.now();
         let stats = &mut self.stats;
-        let span = to_seconds(now.since(timer.last_at));
+        let span = to_seconds(now.since(timer.last_report_at));
         let progress = Progress {
             elapsed_s: to_seconds(now.since(start)),
-            ops_per_s: per_second(stats.ops - timer.last_ops, span),
+            ops_per_s: per_second(stats.ops - timer.ops_at_last_report, span),
             p50_us: stats.recent_latencies.value_at_quantile(0.5),
             p99_us: stats.recent_latencies.value_at_quantile(0.99),
             errors: stats.errors,
@@ -321,16 +327,19 @@ impl<'a, C: Client> Engine<'a, C> {
             in_flight: self.in_flight,
             warmup: now < self.warmup_end,
         };
-        stats.merge_recent();
-        *timer =
-            ProgressTimer { next_at: timer.next_at + SECOND, last_at: now, last_ops: stats.ops };
+        stats.merge_recent_latencies();
+        *timer = ProgressTimer {
+            next_report_at: timer.next_report_at + SECOND,
+            last_report_at: now,
+            ops_at_last_report: stats.ops,
+        };
         progress
     }
 
-    fn report(&mut self, end: Time, cpu: Micros) -> Report {
-        self.stats.merge_recent();
+    fn final_report(&mut self, end: Time, cpu: Micros) -> Report {
+        self.stats.merge_recent_latencies();
         let stats = &mut self.stats;
-        let latencies = std::mem::replace(&mut stats.earlier_latencies, latency_histogram());
+        let latencies = std::mem::replace(&mut stats.reported_latencies, latency_histogram());
         let span = to_seconds(stats.last_reply_at.max(end).since(self.warmup_end));
         let counters = || self.clients.iter().map(|state| state.client.counters());
         Report {
@@ -370,9 +379,9 @@ impl<'a, C: Client> Engine<'a, C> {
 
 /// When the next progress report is due, and the time and command count of the last one.
 struct ProgressTimer {
-    next_at: Time,
-    last_at: Time,
-    last_ops: u64,
+    next_report_at: Time,
+    last_report_at: Time,
+    ops_at_last_report: u64,
 }
 
 const SECOND: Micros = Micros::from_secs(1);
@@ -391,7 +400,7 @@ impl RunStats {
             first_failure: None,
             last_reply_at: Time(0),
             recent_latencies: latency_histogram(),
-            earlier_latencies: latency_histogram(),
+            reported_latencies: latency_histogram(),
         }
     }
 
@@ -415,7 +424,7 @@ impl RunStats {
                     (&mut self.unknown_outcomes, format!("outcome unknown: {doubt}"))
                 }
             },
-            CommandResult::Refused { message, .. } => {
+            CommandResult::ErrorReply { message, .. } => {
                 (&mut self.errors, format!("rejected: {message}"))
             }
         };
@@ -424,8 +433,8 @@ impl RunStats {
         true
     }
 
-    fn merge_recent(&mut self) {
-        self.earlier_latencies.add(&self.recent_latencies).expect("both have the same bounds");
+    fn merge_recent_latencies(&mut self) {
+        self.reported_latencies.add(&self.recent_latencies).expect("both have the same bounds");
         self.recent_latencies.reset();
     }
 }

@@ -2,7 +2,7 @@
 
 use sunstar_client::{Applied, Command};
 
-use super::data_types::{Operands, Operation, TypeWorkload};
+use super::data_types::{CommandArgs, DataTypeWorkload, Operation};
 use super::keys::{KEY_SIZE, Keys, STRING_KEY_PREFIX};
 use super::options::{LoadOptions, Protocol, Workload};
 
@@ -12,7 +12,7 @@ pub(super) struct CommandGenerator {
     workload: Workload,
     read_percent: u32,
     /// If set, gets and puts are replaced by reads and writes of this data type.
-    typed_workload: Option<TypeWorkload>,
+    typed_workload: Option<DataTypeWorkload>,
     is_native_protocol: bool,
     /// A reusable buffer for encoding a Redis command.
     buffer: Vec<u8>,
@@ -40,7 +40,7 @@ pub(super) enum CommandKind {
     Get,
     Put,
     Append,
-    /// Resets an appended value to the empty string, or trims a list.
+    /// Empties a string that appends have made too long, or trims a list, to keep value sizes bounded.
     ShrinkValue,
 }
 
@@ -50,10 +50,10 @@ const APPENDED_BYTES_MAX: i64 = 1024;
 const DISTINCT_VALUES: usize = 251;
 
 impl CommandGenerator {
-    pub(super) fn new(options: &LoadOptions, typed_workload: Option<TypeWorkload>) -> Self {
+    pub(super) fn new(options: &LoadOptions, typed_workload: Option<DataTypeWorkload>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let length = options.value_size + DISTINCT_VALUES;
-        let prefix = typed_workload.map_or(STRING_KEY_PREFIX, TypeWorkload::prefix);
+        let prefix = typed_workload.map_or(STRING_KEY_PREFIX, DataTypeWorkload::prefix);
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
@@ -68,7 +68,7 @@ impl CommandGenerator {
         }
     }
 
-    pub(super) fn next_plan(&mut self) -> CommandPlan {
+    pub(super) fn plan_next_command(&mut self) -> CommandPlan {
         if let Some(key_index) = self.keys_to_shrink.pop() {
             let kind = CommandKind::ShrinkValue;
             return CommandPlan { key_index, kind, value_offset: 0, element_index: 0 };
@@ -85,7 +85,7 @@ impl CommandGenerator {
     }
 
     pub(super) fn preload_writes(&self) -> u64 {
-        let writes_per_key = self.typed_workload.map_or(1, TypeWorkload::preload_writes);
+        let writes_per_key = self.typed_workload.map_or(1, DataTypeWorkload::preload_writes);
         self.keys.count().saturating_mul(writes_per_key)
     }
 
@@ -103,7 +103,7 @@ impl CommandGenerator {
     }
 
     /// Builds the command that `choice` describes, and passes it to `submit`.
-    pub(super) fn with_command<R>(
+    pub(super) fn build_and_submit<R>(
         &mut self,
         choice: CommandPlan,
         submit: impl FnOnce(Command<'_>) -> R,
@@ -117,7 +117,7 @@ impl CommandGenerator {
                 CommandKind::ShrinkValue => Operation::TrimList,
             };
             let CommandPlan { element_index, value_offset: score, .. } = choice;
-            let operands = Operands { key, value, element_index, score };
+            let operands = CommandArgs { key, value, element_index, score };
             self.buffer.clear();
             typed.encode_command(access, self.is_native_protocol, &operands, &mut self.buffer);
             let reads = access == Operation::Read;
@@ -134,7 +134,9 @@ impl CommandGenerator {
     /// Schedules a key for shrinking if the reply shows that its value is too long.
     pub(super) fn handle_reply(&mut self, choice: CommandPlan, applied: &Applied<'_>) {
         let is_too_long = match (self.typed_workload, choice.kind) {
-            (Some(type_workload), CommandKind::Put) => type_workload.is_too_long(applied.number),
+            (Some(type_workload), CommandKind::Put) => {
+                type_workload.needs_list_trim(applied.number)
+            }
             (_, kind) => kind == CommandKind::Append && applied.number > APPENDED_BYTES_MAX,
         };
         if is_too_long {

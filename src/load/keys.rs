@@ -18,7 +18,7 @@ pub(super) struct Keys {
     count: u64,
     distribution: Distribution,
     /// With `--slots`, the numeric suffix of each key. Otherwise empty, and a key's suffix is its index.
-    suffixes: Vec<u64>,
+    key_suffixes: Vec<u64>,
     prefix: Prefix,
 }
 
@@ -37,16 +37,16 @@ impl Keys {
         distribution: Distribution,
         slots: &[Run],
     ) -> Self {
-        let mut suffixes = Vec::new();
+        let mut key_suffixes = Vec::new();
         if !slots.is_empty() {
             let is_wanted = |suffix: &u64| {
                 let slot = Slot::of_key(&format_key(prefix, *suffix)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");
-            suffixes = (0..).filter(is_wanted).take(count).collect();
+            key_suffixes = (0..).filter(is_wanted).take(count).collect();
         }
-        Self { count, distribution, suffixes, prefix }
+        Self { count, distribution, key_suffixes, prefix }
     }
 
     pub(super) const fn count(&self) -> u64 {
@@ -54,14 +54,14 @@ impl Keys {
     }
 
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
-        let listed = usize::try_from(number).ok().and_then(|number| self.suffixes.get(number));
+        let listed = usize::try_from(number).ok().and_then(|number| self.key_suffixes.get(number));
         format_key(self.prefix, listed.copied().unwrap_or(number))
     }
 
     pub(super) fn random_index(&self, random: &mut fastrand::Rng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.u64(0..self.count),
-            Distribution::Zipfian => hash_rank(zipfian(random.f64())) % self.count,
+            Distribution::Zipfian => hash_rank(zipfian_rank(random.f64())) % self.count,
         }
     }
 }
@@ -91,7 +91,7 @@ const ZIPF_ZETA: f64 = 26.469_028_201_783_02;
 ///
 /// Source: Gray et al., "Quickly Generating Billion-Record Synthetic Databases", section 3.2;
 /// constants as in YCSB's `ScrambledZipfianGenerator`.
-fn zipfian(uniform: f64) -> u64 {
+fn zipfian_rank(uniform: f64) -> u64 {
     let scaled = uniform * ZIPF_ZETA;
     if scaled < 1.0 {
         return 0;
@@ -113,10 +113,10 @@ fn zipfian(uniform: f64) -> u64 {
 
 /// Hashes a rank with FNV-1a, as YCSB does, to scatter the hot keys.
 fn hash_rank(rank: u64) -> u64 {
-    const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
-    const PRIME: u64 = 0x0100_0000_01B3;
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(PRIME);
-    rank.to_le_bytes().into_iter().fold(OFFSET, step)
+    const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
+    const FNV_PRIME: u64 = 0x0100_0000_01B3;
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    rank.to_le_bytes().into_iter().fold(FNV_OFFSET_BASIS, step)
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::core::Core;
 
 use client::Client;
-use data_types::TypeWorkload;
+use data_types::DataTypeWorkload;
 use engine::Engine;
 use resp::RespClient;
 
@@ -67,7 +67,7 @@ pub fn run_while(
 /// Like `run_while`. If `type_workload` is given, its Redis commands replace the gets and puts.
 fn run_with_data_type(
     options: &LoadOptions,
-    type_workload: Option<TypeWorkload>,
+    type_workload: Option<DataTypeWorkload>,
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     options.check()?;
@@ -81,7 +81,7 @@ fn run_with_data_type(
 
 fn run_with_client<C: Client>(
     options: &LoadOptions,
-    type_workload: Option<TypeWorkload>,
+    type_workload: Option<DataTypeWorkload>,
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     let mut engine = Engine::<C>::connect(options, type_workload)?;

@@ -16,7 +16,7 @@ use super::options::LoadError;
 pub(super) struct Recorder {
     path: PathBuf,
     writer: Writer<BufWriter<File>>,
-    /// The in-flight commands, indexed by ticket.
+    /// The history record of each in-flight command, indexed by the ID (ticket) with which it was submitted.
     in_flight: Vec<Option<Begun>>,
     /// The lower and upper bound of the system's monotonic time at which the benchmark's clock was zero.
     clock_offset: (Micros, Micros),

@@ -72,12 +72,12 @@ pub struct Report {
 
 impl Report {
     /// Whether every command succeeded.
-    pub const fn is_clean(&self) -> bool {
+    pub const fn all_succeeded(&self) -> bool {
         self.errors == 0 && self.unknown == 0
     }
 
     /// Formats the latencies, in milliseconds, as the percentile distribution that `HdrHistogram` plotters read.
-    pub fn hgrm(&self) -> String {
+    pub fn to_hdr_histogram_text(&self) -> String {
         let mut text = format!(
             "{:>12} {:>14} {:>10} {:>14}\n\n",
             "Value", "Percentile", "TotalCount", "1/(1-Percentile)"

@@ -55,8 +55,8 @@ pub(super) struct RespClient {
     next_server: usize,
     is_ready: bool,
     probe_state: ProbeState,
-    /// No probe or retry is sent before this time.
-    resume_at: Time,
+    /// The end of the backoff, before which neither a retry nor a `PING` or `CLUSTER SLOTS` check is sent.
+    backoff_until: Time,
     retry_queue: Vec<QueuedRetry>,
     /// Results produced locally instead of by a reply, such as timeouts.
     local_results: VecDeque<Completion<'static>>,
@@ -64,7 +64,7 @@ pub(super) struct RespClient {
     readable_links: Vec<usize>,
     io_actions: VecDeque<Action>,
     /// The ID of the next connection. IDs are never reused.
-    next_connection: u64,
+    next_connection_id: u64,
     /// The error from the last failed `PING` or `CLUSTER SLOTS`.
     probe_error: Option<String>,
     credentials: Option<Credentials>,
@@ -78,7 +78,7 @@ pub(super) struct RespClient {
 enum ProbeState {
     NeedsSend,
     InFlight,
-    /// The probe was answered, and the answer is not known to be stale.
+    /// The `PING` or `CLUSTER SLOTS` was answered, and the reply is not known to be stale.
     Answered,
 }
 
@@ -94,12 +94,12 @@ impl Client for RespClient {
             next_server: number,
             is_ready: false,
             probe_state: ProbeState::NeedsSend,
-            resume_at: Time(0),
+            backoff_until: Time(0),
             retry_queue: Vec::new(),
             local_results: VecDeque::new(),
             readable_links: Vec::new(),
             io_actions: VecDeque::new(),
-            next_connection: 1,
+            next_connection_id: 1,
             probe_error: None,
             credentials: options.auth_and_tls.credentials.clone(),
             rejection_reason: None,
@@ -151,7 +151,7 @@ impl Client for RespClient {
     fn deadline(&self) -> Option<Time> {
         let has_queued = !self.retry_queue.is_empty() || self.probe_state == ProbeState::NeedsSend;
         let links = self.links.iter().filter_map(Link::deadline);
-        links.chain(has_queued.then_some(self.resume_at)).min()
+        links.chain(has_queued.then_some(self.backoff_until)).min()
     }
 
     fn handle_timeout(&mut self, now: Time) {
@@ -164,7 +164,8 @@ impl Client for RespClient {
     }
 
     fn server_count(&self) -> usize {
-        let is_used = |at: &usize| !self.is_cluster || self.slot_owners.contains(&owner_index(*at));
+        let is_used =
+            |at: &usize| !self.is_cluster || self.slot_owners.contains(&link_index_to_u16(*at));
         (0..self.links.len()).filter(is_used).count()
     }
 
@@ -181,7 +182,7 @@ impl Client for RespClient {
 
 impl Machine for RespClient {
     fn poll_action(&mut self) -> Option<Action> {
-        if self.io_actions.is_empty() && self.now >= self.resume_at {
+        if self.io_actions.is_empty() && self.now >= self.backoff_until {
             self.send_queued();
         }
         let action = self.io_actions.pop_front();
@@ -194,12 +195,12 @@ impl Machine for RespClient {
     }
 
     fn unsent(&self, connection: ConnectionId) -> &[u8] {
-        self.link_index(connection).map_or(&[], |at| self.links[at].unsent())
+        self.link_index(connection).map_or(&[], |at| self.links[at].unsent_bytes())
     }
 
     fn handle_sent(&mut self, connection: ConnectionId, count: usize) {
         if let Some(at) = self.link_index(connection) {
-            self.links[at].consume(count);
+            self.links[at].mark_sent(count);
         }
     }
 
@@ -266,8 +267,8 @@ impl RespClient {
         let connection = if let Some(connection) = link.connection {
             connection
         } else {
-            let connection = ConnectionId(self.next_connection);
-            self.next_connection += 1;
+            let connection = ConnectionId(self.next_connection_id);
+            self.next_connection_id += 1;
             self.counters.connections += 1;
             link.connection = Some(connection);
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
@@ -285,7 +286,7 @@ impl RespClient {
         }
     }
 
-    /// Sends the probe if it is due, and retries the queued commands.
+    /// Sends the readiness check (`PING` or `CLUSTER SLOTS`) if it is due, and retries the queued commands.
     fn send_queued(&mut self) {
         if self.probe_state == ProbeState::NeedsSend {
             self.probe_state = ProbeState::InFlight;
@@ -311,7 +312,7 @@ impl RespClient {
     }
 
     fn back_off(&mut self) {
-        self.resume_at = self.now + RETRY_DELAY;
+        self.backoff_until = self.now + RETRY_DELAY;
     }
 
     fn complete_locally(&mut self, ticket: u64, outcome: Outcome<'static>) {
@@ -346,7 +347,7 @@ impl RespClient {
         self.back_off();
     }
 
-    /// Schedules a new probe, because the known servers or slots may be stale.
+    /// Schedules a new `PING` or `CLUSTER SLOTS`, because the known servers or slot owners may be stale.
     fn schedule_probe(&mut self) {
         if self.probe_state == ProbeState::Answered {
             self.probe_state = ProbeState::NeedsSend;
@@ -359,7 +360,7 @@ impl RespClient {
             match self.links[at].next_reply() {
                 Ok(Some(reply)) => {
                     let RequestKind::Command { ticket, .. } = reply.pending_request.kind else {
-                        self.on_control_reply(at, &reply);
+                        self.on_auth_or_probe_reply(at, &reply);
                         continue;
                     };
                     if !self.is_cluster || !self.retry_if_redirected(at, &reply) {
@@ -395,7 +396,7 @@ impl RespClient {
         };
         self.counters.redirects += 1;
         let named = self.link_to(address);
-        self.slot_owners[slot.position()] = owner_index(named);
+        self.slot_owners[slot.position()] = link_index_to_u16(named);
         retry.pending_request.redirects += 1;
         if retry.pending_request.redirects > REDIRECTS_MAX {
             retry.pending_request.redirects = 0;
@@ -408,7 +409,7 @@ impl RespClient {
     }
 
     /// Handles the reply to `AUTH`, `PING` or `CLUSTER SLOTS`.
-    fn on_control_reply(&mut self, at: usize, reply: &Reply) {
+    fn on_auth_or_probe_reply(&mut self, at: usize, reply: &Reply) {
         let link = &self.links[at];
         let bytes = link.reply_bytes(reply);
         let text = String::from_utf8_lossy(bytes);
@@ -440,7 +441,7 @@ impl RespClient {
         if self.is_cluster {
             self.next_server += 1;
         }
-        // Back off unless the first probe has just succeeded, because an immediate retry would get the same reply.
+        // Back off, as an immediate retry would get the same reply, unless this reply has made the client ready.
         if !(is_first && self.is_ready) {
             self.back_off();
         }
@@ -448,7 +449,7 @@ impl RespClient {
 
     fn update_slot_owners(&mut self, runs: Vec<SlotRange>) {
         for SlotRange { first, last, address } in runs {
-            let owner = owner_index(self.link_to(address));
+            let owner = link_index_to_u16(self.link_to(address));
             self.slot_owners[usize::from(first)..=usize::from(last)].fill(owner);
         }
     }
@@ -464,6 +465,6 @@ impl RespClient {
 }
 
 /// Converts a link index to the `u16` stored in `slot_owners`.
-fn owner_index(at: usize) -> u16 {
+fn link_index_to_u16(at: usize) -> u16 {
     u16::try_from(at).expect("a cluster has at most a thousand servers")
 }

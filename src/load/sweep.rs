@@ -26,7 +26,7 @@ pub(super) const TABLE_HEADER: &str =
 /// closed loop finds the highest first.
 ///
 /// It ends early once the cluster falls behind: at higher rates, latency would only measure the length of the run.
-pub(super) fn sweep(
+pub(super) fn sweep_rates(
     options: &LoadOptions,
     rates: &[u64],
     run: &mut dyn FnMut(&LoadOptions) -> Result<Report, String>,

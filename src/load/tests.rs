@@ -8,7 +8,7 @@ use sunstar_fake_cluster::cluster::Faults;
 use sunstar_fake_cluster::serve::Served;
 use sunstar_history::{History, check};
 
-use super::sweep::sweep;
+use super::sweep::sweep_rates;
 use super::{LoadError, LoadOptions, Protocol, Report, Workload, run};
 
 fn options(targets: &[String]) -> LoadOptions {
@@ -22,9 +22,9 @@ fn options(targets: &[String]) -> LoadOptions {
     }
 }
 
-fn run_clean(options: &LoadOptions) -> Report {
+fn run_without_errors(options: &LoadOptions) -> Report {
     let report = run(options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean(), "{report}");
+    assert!(report.all_succeeded(), "{report}");
     report
 }
 
@@ -40,7 +40,7 @@ fn check_history(path: &std::path::Path) -> History {
 fn closed_loop_counts_its_commands() {
     let servers = Served::start(1, Faults::default());
     let options = LoadOptions { workload: Workload::Mixed, ..options(&servers.addresses) };
-    let report = run_clean(&options);
+    let report = run_without_errors(&options);
     assert_eq!((report.r#loop, report.nodes), ("closed", 3));
     assert_eq!(report.ops, report.reads + report.writes);
     assert!(report.reads > 0 && report.writes > 0, "{report}");
@@ -54,7 +54,7 @@ fn closed_loop_counts_its_commands() {
 fn open_loop_starts_commands_at_its_rate() {
     let servers = Served::start(2, Faults::default());
     let options = LoadOptions { rate: Some(2_000), ..options(&servers.addresses) };
-    let report = run_clean(&options);
+    let report = run_without_errors(&options);
     assert_eq!((report.r#loop, report.ops), ("open", 200));
 }
 
@@ -68,7 +68,7 @@ fn appended_values_stay_bounded() {
         in_flight: 6,
         ..options(&servers.addresses)
     };
-    run_clean(&options);
+    run_without_errors(&options);
     let longest = servers.stop().store.values().map(Vec::len).max().expect("written");
     assert!(longest <= 1_024 + 7 * 200, "{longest}");
 }
@@ -117,7 +117,7 @@ fn benchmarks_a_single_redis_server() {
     let options =
         LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::Resp) };
     let report = run(&options, &mut |_| {}).expect("it serves");
-    assert!(report.is_clean() && report.reads > 0 && report.writes > 0, "{report}");
+    assert!(report.all_succeeded() && report.reads > 0 && report.writes > 0, "{report}");
     assert_eq!((report.protocol, report.nodes), ("resp", 1));
     let open = LoadOptions { rate: Some(2_000), workload: Workload::Append, ..options };
     let report = run(&open, &mut |_| {}).expect("it serves");
@@ -130,7 +130,7 @@ fn follows_redis_cluster_redirects() {
     let servers = redis::RunningServers::start(3, redis::FakeRedis::default());
     let options =
         LoadOptions { workload: Workload::Mixed, ..redis_options(&servers, Protocol::RespCluster) };
-    let report = run_clean(&options);
+    let report = run_without_errors(&options);
     assert_eq!((report.protocol, report.nodes), ("resp-cluster", 3));
     let redis = servers.stop();
     assert_eq!(redis.store.len(), 500);
@@ -151,7 +151,7 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
         history_path: Some(path.clone()),
         key_count: 50,
         in_flight: 12,
-        // An open loop sends 2,000 commands however slow the machine is, so some connection reaches its command limit.
+        // A fixed rate sends 2,000 commands even on a slow machine, which exceeds the mock's per-connection limit.
         rate: Some(20_000),
         ..redis_options(&servers, Protocol::RespCluster)
     };
@@ -183,7 +183,7 @@ fn sweep_stops_once_the_cluster_falls_behind() {
                 |rate| f64::from(u32::try_from(rate).expect("it is small")).min(highest_open);
             Ok(Report { ops_per_s: options.rate.map_or(1_000.0, open), ..model.clone() })
         };
-        let points = sweep(&options, &[], &mut run, &mut |_| Ok(())).expect("no run fails");
+        let points = sweep_rates(&options, &[], &mut run, &mut |_| Ok(())).expect("no run fails");
         points.iter().map(|point| point.rate).collect::<Vec<_>>()
     };
     assert_eq!(rates_with(1_000.0), [50, 100, 250, 400, 500, 650, 800, 900, 1_000]);

@@ -23,36 +23,36 @@ type PinnedChunk = (Root, Rc<[u8]>);
 /// A cache of compiled chunks. A hit or miss affects neither results nor metering.
 pub(crate) struct ChunkCache {
     /// The compiled chunks by source text, with one map per `ChunkKind`.
-    by_text: [Map<Box<[u8]>, Root>; 2],
+    by_source_text: [Map<Box<[u8]>, Root>; 2],
     text_bytes: usize,
     /// Compiled chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
     /// address from being reused. SHA-1 is not a safe key: two sources can collide, and replicas have different caches.
     by_address: [Map<usize, PinnedChunk>; 2],
-    address_bytes: usize,
+    by_address_bytes: usize,
     /// The last permanently rooted Lua value. Cached chunks are rooted after it.
     last_permanent_root: Root,
 }
 
 impl ChunkCache {
     pub(crate) fn new(heap: Heap) -> Self {
-        let (by_text, by_address) = Default::default();
+        let (by_source_text, by_address) = Default::default();
         let last_permanent_root = heap.last_root();
-        Self { by_text, text_bytes: 0, by_address, address_bytes: 0, last_permanent_root }
+        Self { by_source_text, text_bytes: 0, by_address, by_address_bytes: 0, last_permanent_root }
     }
 
     pub(crate) fn find(&mut self, source: Source, kind: ChunkKind) -> Option<Root> {
         let Source::Shared(text) = source else {
-            return self.by_text[kind as usize].get(source.bytes()).copied();
+            return self.by_source_text[kind as usize].get(source.bytes()).copied();
         };
         let address = text.as_ptr().addr();
         if let Some(&(chunk, _)) = self.by_address[kind as usize].get(&address) {
             return Some(chunk);
         }
-        let chunk = *self.by_text[kind as usize].get(&**text)?;
-        if self.address_bytes > CACHE_BYTES_MAX {
-            (self.by_address, self.address_bytes) = Default::default();
+        let chunk = *self.by_source_text[kind as usize].get(&**text)?;
+        if self.by_address_bytes > CACHE_BYTES_MAX {
+            (self.by_address, self.by_address_bytes) = Default::default();
         }
-        self.address_bytes += text.len() + ENTRY_OVERHEAD_BYTES;
+        self.by_address_bytes += text.len() + ENTRY_OVERHEAD_BYTES;
         self.by_address[kind as usize].insert(address, (chunk, text.clone()));
         Some(chunk)
     }
@@ -71,7 +71,7 @@ impl ChunkCache {
         }
         let chunk = heap.root(chunk);
         self.text_bytes += source.len() + ENTRY_OVERHEAD_BYTES;
-        self.by_text[kind as usize].insert(source.into(), chunk);
+        self.by_source_text[kind as usize].insert(source.into(), chunk);
         chunk
     }
 }

@@ -22,7 +22,7 @@ const COMMON_STRINGS: &str = "OK ok err double big_number verbatim_string map se
 #[derive(Clone, Copy)]
 pub(crate) struct Environment {
     pub(crate) script_globals: Root,
-    /// The globals while a library's top level runs.
+    /// The global table that a function library's top-level code sees while the library is loaded.
     pub(crate) load_globals: Root,
     pub(crate) function_globals: Root,
     /// The environment of a library's code: an empty table that forwards to `load_globals`, and later to `function_globals`.
@@ -45,11 +45,11 @@ impl Environment {
 
         let (load_globals, redis) =
             (heap.new_table(0, 0), builder.add_redis(&[LibraryKind::FunctionLoad]));
-        builder.freeze_with_index(redis, heap.rooted_value(Root::MISSING_GLOBAL));
+        builder.freeze_with_fallback(redis, heap.rooted_value(Root::MISSING_GLOBAL));
         builder.finish_globals(load_globals, redis);
 
         let globals_proxy = heap.new_table(0, 0);
-        builder.freeze_with_index(globals_proxy, Value::Table(load_globals));
+        builder.freeze_with_fallback(globals_proxy, Value::Table(load_globals));
 
         for word in COMMON_STRINGS.split(' ') {
             heap.root(heap.string_value(word));
@@ -123,11 +123,11 @@ impl<'v> GlobalsBuilder<'v> {
         redis.freeze();
         self.set(globals, "redis", Value::Table(redis));
         self.set(globals, "server", Value::Table(redis));
-        self.freeze_with_index(globals, self.heap.rooted_value(Root::MISSING_GLOBAL));
+        self.freeze_with_fallback(globals, self.heap.rooted_value(Root::MISSING_GLOBAL));
     }
 
     /// Gives a table an `__index` and freezes it.
-    fn freeze_with_index(&self, table: Table<'v>, index: Value<'v>) {
+    fn freeze_with_fallback(&self, table: Table<'v>, index: Value<'v>) {
         let metatable = self.heap.new_table(0, 1);
         self.set(metatable, "__index", index);
         metatable.freeze();

@@ -12,7 +12,7 @@ use crate::{Host, Invocation, Library, OverLimit, Source, reply, sha1_hex, sheba
 pub(crate) struct Limits {
     /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`Invocation`] has its own limit.
     pub(crate) load_work: usize,
-    pub(crate) compile_work: usize,
+    pub(crate) compile_work_max: usize,
     pub(crate) memory_max: usize,
     /// Whether garbage is collected. If so, `memory_max` limits live data, and twice as much is allowed between
     /// collections.
@@ -26,7 +26,7 @@ const MEMORY_MAX: usize = 64 << 20;
 
 pub(crate) const DEFAULT_LIMITS: Limits = Limits {
     load_work: 50_000_000,
-    compile_work: 25_000_000,
+    compile_work_max: 25_000_000,
     memory_max: MEMORY_MAX,
     collects_garbage: false,
     has_os_clock: false,
@@ -55,7 +55,7 @@ pub(crate) struct Interpreter {
     chunks: ChunkCache,
     /// The Lua state's memory use after the last garbage collection, in bytes.
     live_bytes: usize,
-    /// The work that the last run had left, and the memory that it requested.
+    /// The instruction budget that the last script had left, and the memory that it requested.
     #[cfg(test)]
     pub(crate) last_meter_reading: (i64, i64),
     environment: Environment,
@@ -88,7 +88,7 @@ impl Interpreter {
             self.to_error(fault, invocation.work_max)
                 .map(|text| reply::encode_error(text.as_bytes()))
         });
-        self.clean_up();
+        self.clean_up_after_run();
         result
     }
 
@@ -114,7 +114,7 @@ impl Interpreter {
                 self.state.begin_generation();
                 let loaded =
                     self.state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
-                check_loaded(&loaded, cost_model)?;
+                check_library_loaded(&loaded, cost_model)?;
                 Ok(run.registry.close().map(|(function, _)| function).collect())
             });
         let functions: Vec<_> = self.clean_up_and_report(result)?;
@@ -136,17 +136,17 @@ impl Interpreter {
         let (state, globals) = (&mut self.state, self.environment);
         let run =
             &mut LibraryState::new(cost_model, &mut self.buffers, Some(host), invocation.seed);
-        run.work_granted = budget.instructions as u64;
+        run.instruction_limit = budget.instructions as u64;
 
         state.begin_generation();
         let input =
-            [invocation.keys, invocation.args].map(|it| root_string_table(state.heap(), it));
+            [invocation.keys, invocation.args].map(|it| new_rooted_string_array(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
             let loaded =
                 state.load(budget, run, chunk, globals.load_globals, globals.globals_proxy);
-            check_loaded(&loaded, cost_model)?;
-            let (function, callback) = run.registry.close_and_take(wanted)?;
+            check_library_loaded(&loaded, cost_model)?;
+            let (function, callback) = run.registry.close_and_take_function(wanted)?;
             name = Some(function.name);
             state.invoke(run, callback, globals.function_globals, input)
         } else {
@@ -197,7 +197,7 @@ impl Interpreter {
             return Err(Error::Redis(text));
         }
         // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
-        let (instructions, memory) = (self.limits.compile_work, self.limits.memory_max);
+        let (instructions, memory) = (self.limits.compile_work_max, self.limits.memory_max);
         let budget = ScriptBudget { instructions, memory, meters_all_bytes: false };
         let RunOutcome { heap, exit_status, value, .. } =
             self.state.compile(budget, shebang::strip_shebang(source), name);
@@ -216,15 +216,15 @@ impl Interpreter {
     fn clean_up_and_report<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
         let explain = |fault| self.to_error(fault, self.limits.load_work);
         let result = result.map_err(|fault| explain(fault).unwrap_or_else(OverLimit::into_text));
-        self.clean_up();
+        self.clean_up_after_run();
         result
     }
 
     /// Frees the objects of the run, and collects other garbage if there is enough.
-    fn clean_up(&mut self) {
+    fn clean_up_after_run(&mut self) {
         #[cfg(test)]
         {
-            // Charge one lookup step first, because the tests' recorded meter readings include it.
+            // Charge for one table lookup first, because the instruction counts recorded for the tests include it.
             meter::charge_lookup();
             self.last_meter_reading =
                 (meter::current_reading().remaining_work, meter::current_reading().memory);
@@ -248,7 +248,7 @@ impl Interpreter {
         self.state.used_memory().saturating_sub(self.live_bytes)
     }
 
-    /// Converts a fault to its error message, or to the limit that was exceeded.
+    /// Converts a script's error to the message for its client, or to the limit that the script exceeded.
     fn to_error(&self, fault: Error, work_max: usize) -> std::result::Result<String, OverLimit> {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
@@ -276,7 +276,7 @@ fn load_error(action: &str, cause: &[u8]) -> Error {
     Error::Redis(format!("ERR Error {action}: {}", String::from_utf8_lossy(cause)))
 }
 
-fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
+fn new_rooted_string_array(heap: Heap, strings: &[&[u8]]) -> Root {
     let table = heap.new_table(strings.len(), 0);
     for (string, index) in strings.iter().zip(1..) {
         heap.set_element(table, index, heap.string_value(string));
@@ -286,7 +286,7 @@ fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
 }
 
 /// Fails unless a function library's top-level code ran to completion without an error.
-fn check_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<()> {
+fn check_library_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<()> {
     match outcome.exit_status {
         ExitStatus::Returned => Ok(()),
         ExitStatus::Failed => {

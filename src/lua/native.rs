@@ -83,7 +83,7 @@ impl<'v> Meter<'v> {
         if self.cost_model.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
     }
 
-    /// Charges for copying `bytes` bytes, plus `work` unless the copy is long.
+    /// Charges the script for copying `bytes` bytes. The base cost of `work` instructions applies only to short copies.
     #[inline]
     pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
         if self.cost_model.collects_garbage && bytes > SHORT_STRING_BYTES_MAX {
@@ -94,8 +94,8 @@ impl<'v> Meter<'v> {
         }
     }
 
-    /// Charges for copying a string into the script's reply. Free without garbage collection, where replies are always
-    /// short.
+    /// Charges for copying a string into the script's reply. Free in interpreters without garbage collection, whose
+    /// replies are always short.
     pub(crate) fn charge_reply(&self, bytes: usize) -> Result<()> {
         if self.cost_model.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
     }
@@ -129,7 +129,7 @@ impl<'v> Meter<'v> {
     }
 
     /// Creates the table `{name = value}`.
-    pub(crate) fn new_table_with(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
+    pub(crate) fn single_field_table(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
         let table = self.new_table()?;
         self.set_entry(table, self.new_string(name)?, value)?;
         Ok(Value::Table(table))
@@ -186,7 +186,7 @@ impl<'v> Meter<'v> {
             Value::String(text) => Some(text.bytes()),
             Value::Number(number) => {
                 self.charge(number::format_cost(number), 0)?;
-                Some(number::with_formatted(number, |text| self.intern(text))?.bytes())
+                Some(number::with_number_text(number, |text| self.intern(text))?.bytes())
             }
             _ => None,
         })
@@ -223,9 +223,9 @@ impl<'v> Meter<'v> {
 
     fn push_error(&self, fault: Error) -> NativeStatus {
         let (status, value) = match fault {
-            Error::Message(text) => (NativeStatus::Message, self.new_string(text)),
+            Error::Message(text) => (NativeStatus::ErrorMessage, self.new_string(text)),
             Error::BadArgument(index, text) => {
-                (NativeStatus::Argument(index), self.new_string(text))
+                (NativeStatus::ArgumentError(index), self.new_string(text))
             }
             Error::Redis(text) => (NativeStatus::Thrown, self.error_reply(text.as_bytes())),
             Error::Thrown => return NativeStatus::Thrown,
@@ -247,7 +247,7 @@ impl<'v> Meter<'v> {
         while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
             message = rest;
         }
-        self.new_table_with("err", self.new_string([code, message].concat())?)
+        self.single_field_table("err", self.new_string([code, message].concat())?)
     }
 
     #[inline]

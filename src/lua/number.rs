@@ -97,7 +97,7 @@ pub(crate) fn format_for_reply(number: f64) -> String {
 }
 
 /// Formats `number` as Lua does, and passes the text to `visit`.
-pub(crate) fn with_formatted<T>(number: f64, visit: impl FnOnce(&[u8]) -> T) -> T {
+pub(crate) fn with_number_text<T>(number: f64, visit: impl FnOnce(&[u8]) -> T) -> T {
     match format_small_integer(number) {
         Some(digits) => visit(digits.as_slice()),
         None => visit(format_general(number, SIGNIFICANT_DIGITS).as_bytes()),

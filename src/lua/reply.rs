@@ -59,7 +59,7 @@ impl<'a> Encoder<'a> {
             Value::Table(_) if depth == DEPTH_MAX => {
                 self.writer().error("ERR reached lua stack limit");
             }
-            Value::Table(table) if self.maybe_scalar(table)? => {}
+            Value::Table(table) if self.try_encode_scalar(table)? => {}
             Value::Table(table) => nested = self.begin_aggregate(table)?,
             _ => self.writer().null(),
         }
@@ -68,7 +68,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes a table that represents a scalar, such as `{ok = "OK"}`. Returns false for any other table.
-    fn maybe_scalar(&mut self, table: Table<'a>) -> Result<bool> {
+    fn try_encode_scalar(&mut self, table: Table<'a>) -> Result<bool> {
         let meter = self.meter;
         if let Value::String(text) = meter.get_field(table, "err")? {
             let text = until_nul(text.bytes());
@@ -143,16 +143,18 @@ impl<'a, 'r> Decoder<'a, 'r> {
             Token::Null | Token::NullArray => Ok(Value::Boolean(false)),
             Token::Bulk(bytes) => meter.new_string(bytes),
             Token::Integer(number) => Ok(number::integer_to_value(number)),
-            Token::Simple(text) => meter.new_table_with("ok", meter.new_string(text)?),
+            Token::Simple(text) => meter.single_field_table("ok", meter.new_string(text)?),
             Token::Error(text) => meter.error_reply(text),
             Token::Boolean(flag) if is_resp3 => Ok(Value::Boolean(flag)),
             Token::Boolean(flag) => Ok(number::integer_to_value(flag.into())),
             Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.new_string(text),
-            Token::Double(text) => meter.new_table_with(
+            Token::Double(text) => meter.single_field_table(
                 "double",
                 Value::Number(number::strtod(text).ok_or(MALFORMED_REPLY)?.0),
             ),
-            Token::BigNumber(text) => meter.new_table_with("big_number", meter.new_string(text)?),
+            Token::BigNumber(text) => {
+                meter.single_field_table("big_number", meter.new_string(text)?)
+            }
             Token::Verbatim(bytes) => self.decode_verbatim(bytes),
             Token::Map(size) | Token::NestedMap(size) if is_resp3 => {
                 self.map_or_set("map", size, Self::decode_value)
@@ -162,7 +164,9 @@ impl<'a, 'r> Decoder<'a, 'r> {
             }
             Token::NestedMap(size) => self.decode_array_with(size, |this, _| this.decode_array(2)),
             Token::Map(size) => self.decode_array(2 * size),
-            Token::Pairs(size) if !is_resp3 => self.decode_array_with(2 * size, Self::pair_element),
+            Token::Pairs(size) if !is_resp3 => {
+                self.decode_array_with(2 * size, Self::decode_pair_element)
+            }
             Token::Pairs(size) | Token::Array(size) | Token::Set(size) => self.decode_array(size),
             _ => Err(MALFORMED_REPLY.into()),
         }
@@ -185,7 +189,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
     }
 
     /// Decodes the next element of a flattened array of pairs, skipping each pair's array header.
-    fn pair_element(&mut self, index: usize) -> Result<Value<'a>> {
+    fn decode_pair_element(&mut self, index: usize) -> Result<Value<'a>> {
         if index % 2 == 1 {
             self.next_token()?;
         }
@@ -202,7 +206,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
         for _ in 0..size {
             self.meter.set_entry(table, self.decode_value()?, value(self)?)?;
         }
-        self.meter.new_table_with(tag, Value::Table(table))
+        self.meter.single_field_table(tag, Value::Table(table))
     }
 
     fn decode_verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
@@ -214,7 +218,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
         let table = meter.new_table()?;
         meter.set_entry(table, meter.new_string("string")?, meter.new_string(text)?)?;
         meter.set_entry(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
-        meter.new_table_with("verbatim_string", Value::Table(table))
+        meter.single_field_table("verbatim_string", Value::Table(table))
     }
 
     fn next_token(&mut self) -> Result<Token<'r>> {

@@ -87,7 +87,7 @@ pub(crate) fn library_name(source: &[u8]) -> Result<String, String> {
         }
     }
     let name = name.ok_or("ERR Library name was not given")?;
-    check_name(name.as_bytes())?;
+    check_function_name(name.as_bytes())?;
     if !engine.eq_ignore_ascii_case("lua") {
         return Err(format!("ERR Engine '{engine}' not found"));
     }
@@ -95,7 +95,7 @@ pub(crate) fn library_name(source: &[u8]) -> Result<String, String> {
 }
 
 /// Validates a library or function name. As in Redis, the error says "Library names" for both.
-pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
+pub(crate) fn check_function_name(name: &[u8]) -> Result<(), &'static str> {
     if name.is_empty() || !name.iter().all(|&byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(
             "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long",

@@ -11,27 +11,27 @@ use sunstar_base::{Micros, WallTime};
 /// The local clock, advanced by timestamps seen from other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct HybridClock {
-    /// The highest timestamp adopted so far. Never decreases.
-    latest: WallTime,
-    /// How far ahead of the local clock an adopted timestamp may be.
+    /// The highest observed timestamp that this clock has advanced to. Never decreases.
+    latest_timestamp: WallTime,
+    /// How far ahead of the local clock another node's timestamp may be and still advance this clock.
     skew_max: Micros,
 }
 
 impl HybridClock {
     /// Creates a clock that adopts timestamps up to `ahead_max` ahead of the local clock.
     pub const fn new(ahead_max: Micros) -> Self {
-        Self { latest: WallTime(0), skew_max: ahead_max }
+        Self { latest_timestamp: WallTime(0), skew_max: ahead_max }
     }
 
     /// Returns the hybrid time, given the local time `now`.
     pub fn read(&self, now: WallTime) -> WallTime {
-        self.latest.max(now)
+        self.latest_timestamp.max(now)
     }
 
     /// Advances the clock to the observed timestamp `seen`, unless that is too far ahead of `now`.
     pub fn follow(&mut self, now: WallTime, seen: WallTime) {
         if seen.0.saturating_sub(now.0) <= self.skew_max.0 {
-            self.latest = self.latest.max(seen);
+            self.latest_timestamp = self.latest_timestamp.max(seen);
         }
     }
 }

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     /// Returns the final leader of each voter's lane, given the `broken` links. Voters are numbered from 0.
-    fn final_leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
+    fn converged_leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
         let voters: Vec<_> = (0..count).map(NodeId).collect();
         let is_cut = |a: NodeId, b: NodeId| broken.contains(&(a.0.min(b.0), a.0.max(b.0)));
         let missed =
@@ -64,10 +64,10 @@ mod tests {
 
     #[test]
     fn broken_links_move_leaders_but_a_dead_node_does_not() {
-        assert_eq!(final_leaders(3, &[]), [0, 1, 2]);
-        assert_eq!(final_leaders(3, &[(0, 2), (1, 2)]), [0, 1, 2]);
-        assert_eq!(final_leaders(3, &[(0, 2)]), [1, 1, 1]);
-        assert_eq!(final_leaders(5, &[(0, 1)]), [2, 2, 2, 3, 4]);
-        assert_eq!(final_leaders(5, &[(0, 1), (2, 3), (0, 4)]), [1; 5]);
+        assert_eq!(converged_leaders(3, &[]), [0, 1, 2]);
+        assert_eq!(converged_leaders(3, &[(0, 2), (1, 2)]), [0, 1, 2]);
+        assert_eq!(converged_leaders(3, &[(0, 2)]), [1, 1, 1]);
+        assert_eq!(converged_leaders(5, &[(0, 1)]), [2, 2, 2, 3, 4]);
+        assert_eq!(converged_leaders(5, &[(0, 1), (2, 3), (0, 4)]), [1; 5]);
     }
 }

@@ -1,4 +1,4 @@
-//! A position in the merged order, as stored in a snapshot. Format: `schema/snapshot.md`.
+//! How far a multi-leader group's logs are merged, as stored in a snapshot. Format: `schema/snapshot.md`.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
 
 use super::{Content, Entry};
 
-/// The encoded size of the fields that precede the lanes.
+/// The size of the fixed fields that precede the per-lane positions in an encoded `Cut`.
 const HEADER_BYTES: usize = 16;
-const POINT_BYTES: usize = 32;
+const LANE_POSITION_BYTES: usize = 32;
 
 /// A consistent position in the merged order: the last merged entry of each lane.
 ///
@@ -18,24 +18,24 @@ const POINT_BYTES: usize = 32;
 /// The cut depends only on the merged index, so it is the same on all replicas regardless of arrival order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// The number of entries merged up to this position.
+    /// The total number of entries, from all lanes' logs, in the merged order up to this position.
     pub index: Index,
-    /// The highest lane id that has ever been part of the merge.
+    /// The highest ID of any lane that has ever been active in the group.
     pub newest: GroupId,
-    /// The position of each active lane. Never empty.
+    /// The last merged entry of each active lane. Never empty.
     pub lanes: BTreeMap<GroupId, Point>,
 }
 
-/// A lane's last merged entry, which serves as the snapshot metadata of the lane's log.
+/// The last entry of one lane that is in the group's merged order. Serves as the lane's Raft snapshot metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
-    /// The entry's index, or 0 before the first entry.
+    /// The index of the lane's last merged entry, or 0 if there is none yet.
     pub index: Index,
-    /// The entry's term.
+    /// The term of the lane's last merged entry.
     pub term: Term,
-    /// The entry's timestamp.
+    /// The timestamp of the lane's last merged entry.
     pub timestamp: WallTime,
-    /// The lane's encoded membership as of the entry. Empty if the log has no configuration entry yet.
+    /// The lane's encoded membership as of its last merged entry. Empty if the log has no configuration entry yet.
     pub configuration: Bytes,
 }
 
@@ -64,10 +64,10 @@ pub enum CutError {
 }
 
 impl Cut {
-    /// Encodes this merge position for a snapshot header.
+    /// Encodes how far each lane's log is merged, for a snapshot header.
     pub fn encode(&self) -> Vec<u8> {
         let count = u32::try_from(self.lanes.len()).expect("lanes are few");
-        let mut out = Vec::with_capacity(HEADER_BYTES + self.lanes.len() * POINT_BYTES);
+        let mut out = Vec::with_capacity(HEADER_BYTES + self.lanes.len() * LANE_POSITION_BYTES);
         out.extend_from_slice(&self.index.0.to_le_bytes());
         out.extend_from_slice(&self.newest.0.to_le_bytes());
         out.extend_from_slice(&count.to_le_bytes());
@@ -83,7 +83,7 @@ impl Cut {
         out
     }
 
-    /// Decodes a merge position from a snapshot header.
+    /// Decodes how far each lane's log is merged from a snapshot header.
     ///
     /// # Errors
     /// If the bytes are malformed.
@@ -91,7 +91,8 @@ impl Cut {
         let (head, mut rest) = bytes.split_at_checked(HEADER_BYTES).ok_or(CutError::Length)?;
         let (count, mut lanes) = (u32_at(head, 12), BTreeMap::new());
         for _ in 0..count {
-            let (point, behind) = rest.split_at_checked(POINT_BYTES).ok_or(CutError::Length)?;
+            let (point, behind) =
+                rest.split_at_checked(LANE_POSITION_BYTES).ok_or(CutError::Length)?;
             let length = u32_at(point, 4) as usize;
             let (configuration, behind) =
                 behind.split_at_checked(length).ok_or(CutError::Length)?;
@@ -125,7 +126,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Point {
-    /// Advances to the lane's next entry, which was merged or skipped.
+    /// Moves this position in a lane's log forward to `entry`, the next one, which was merged or skipped.
     pub(super) fn advance(&mut self, entry: &Entry) {
         let Entry { index, term, timestamp, content } = entry;
         assert!(*index == self.index.next(), "entry {index} merged after {}", self.index);

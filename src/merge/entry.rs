@@ -1,4 +1,4 @@
-//! The input and output types of the merge.
+//! The entry types that go into and come out of merging a multi-leader group's logs.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 
@@ -20,20 +20,19 @@ pub struct Entry {
 /// The payload of a lane's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Commands for the state machine. Opaque to the merge.
+    /// Encoded commands for the state machine, which this crate orders but does not parse.
     Commands(Bytes),
     /// An empty entry, which only advances the lane's timestamp.
     Nothing,
-    /// The lane's new membership. Opaque to the merge, and stored in every [`Cut`](super::Cut).
+    /// The lane's new membership. Not parsed here, but stored in every snapshot position ([`Cut`](super::Cut)).
     Configuration(Bytes),
-    /// Adds a lane to the merge. Its id must exceed all earlier ones, so that removed and future lanes can be
-    /// distinguished.
+    /// Adds a lane to the group. Its ID must exceed all earlier ones, to distinguish removed from future lanes.
     AddLane(GroupId),
-    /// Removes a lane from the merge, discarding its later entries. The last lane cannot be removed.
+    /// Removes a lane from the group, discarding its later entries. The last lane cannot be removed.
     RemoveLane(GroupId),
 }
 
-/// An entry in its place in the merged order.
+/// A lane's entry, with its position in the single order that is merged from all lanes' logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merged {
     /// The position in the merged order, from 1 and without gaps. The state machine identifies entries by this index,

@@ -7,29 +7,29 @@ use sunstar_base::{Index, WallTime};
 use super::planted::{PlantedBug, is_planted};
 use super::{Content, Entry, Point};
 
-/// This replica's state of one lane.
+/// This replica's progress in merging one lane's log.
 ///
-/// `point.index <= last_index`, and the entries between them are `queue`.
+/// `last_merged.index <= last_index`, and the entries between them are queued.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    /// Whether the lane participates in the merge at the current position.
+    /// Whether the lane's entries are currently part of the group's merged order.
     pub is_active: bool,
-    /// The last entry that was merged, or skipped before the lane became active.
+    /// The lane's last entry that was placed in the merged order, or skipped before the lane became active.
     pub last_merged: Point,
     /// The last entry known here to be committed.
     last_index: Index,
-    /// The timestamp of the last committed entry, or of the lane's merge position. Increases with every entry.
-    committed_stamp: WallTime,
+    /// The timestamp of the lane's last committed entry, even if a snapshot covers it. Increases with every entry.
+    committed_timestamp: WallTime,
     /// The highest timestamp ever in the local log of the lane, committed or not. Does not decrease on truncation,
     /// which at worst causes a needless empty entry.
-    appended_stamp: WallTime,
+    appended_timestamp: WallTime,
     /// The leader's clock and the local clock at the time of the leader's last message.
-    clock_sample: Option<(WallTime, WallTime)>,
-    /// The committed entries that are not merged yet.
+    leader_clock_sample: Option<(WallTime, WallTime)>,
+    /// The lane's committed entries that have not yet been placed in the merged order of all lanes.
     queue: VecDeque<QueuedEntry>,
 }
 
-/// A committed entry that waits for other lanes.
+/// A committed entry that cannot be ordered until all other lanes have reached its timestamp.
 #[derive(Debug)]
 pub(super) struct QueuedEntry {
     pub entry: Entry,
@@ -38,8 +38,8 @@ pub(super) struct QueuedEntry {
 }
 
 impl Lane {
-    /// Creates an active lane that is merged up to `point` and has no later entries.
-    pub(super) fn from_point(point: Point) -> Self {
+    /// Creates an active lane whose last merged entry is `point`, with no later entries.
+    pub(super) fn from_last_merged(point: Point) -> Self {
         let mut lane = Self { is_active: true, ..Self::default() };
         lane.advance_to(point);
         lane
@@ -49,15 +49,15 @@ impl Lane {
     ///
     /// Only committed entries count. A failed leader's uncommitted entries and promises may be lost, and its successor
     /// may assign lower timestamps.
-    pub(super) fn complete_upto_time(&self) -> WallTime {
+    pub(super) fn known_upto_time(&self) -> WallTime {
         if is_planted(PlantedBug::FrontierFromUncommitted) {
-            return self.committed_stamp.max(self.appended_stamp);
+            return self.committed_timestamp.max(self.appended_timestamp);
         }
         if is_planted(PlantedBug::FrontierFromPromise) {
-            let leader_time = self.clock_sample.map_or(WallTime(0), |(theirs, _)| theirs);
-            return self.committed_stamp.max(leader_time);
+            let leader_time = self.leader_clock_sample.map_or(WallTime(0), |(theirs, _)| theirs);
+            return self.committed_timestamp.max(leader_time);
         }
-        self.committed_stamp
+        self.committed_timestamp
     }
 
     /// The last entry known here to be committed.
@@ -66,23 +66,23 @@ impl Lane {
     }
 
     /// Returns the highest timestamp seen in the lane's log, committed or not.
-    pub(super) const fn appended_stamp(&self) -> WallTime {
-        self.appended_stamp
+    pub(super) const fn appended_timestamp(&self) -> WallTime {
+        self.appended_timestamp
     }
 
     /// Records the timestamp of an appended entry, committed or not.
     pub(super) fn record_append(&mut self, timestamp: WallTime) {
-        self.appended_stamp = self.appended_stamp.max(timestamp);
+        self.appended_timestamp = self.appended_timestamp.max(timestamp);
     }
 
     /// Records that the leader's clock read `theirs` when the local clock read `ours`.
     pub(super) const fn record_clock(&mut self, theirs: WallTime, ours: WallTime) {
-        self.clock_sample = Some((theirs, ours));
+        self.leader_clock_sample = Some((theirs, ours));
     }
 
     /// Returns how many microseconds the leader's clock was ahead of the local one at its last message.
     pub(super) fn clock_skew(&self) -> Option<i64> {
-        let (theirs, ours) = self.clock_sample?;
+        let (theirs, ours) = self.leader_clock_sample?;
         Some(theirs.0.wrapping_sub(ours.0).cast_signed())
     }
 
@@ -96,9 +96,9 @@ impl Lane {
             return 0;
         }
         assert!(index == self.last_index.next(), "entry {index} after {}", self.last_index);
-        let (last, stamped) = (self.committed_stamp, timestamp);
+        let (last, stamped) = (self.committed_timestamp, timestamp);
         assert!(stamped > last, "entry {index} is stamped {stamped:?}, the one before it {last:?}");
-        (self.last_index, self.committed_stamp) = (index, timestamp);
+        (self.last_index, self.committed_timestamp) = (index, timestamp);
         self.record_append(timestamp);
         let cost = entry.cost();
         self.queue.push_back(QueuedEntry { entry, queued_at: now });
@@ -109,8 +109,8 @@ impl Lane {
         self.queue.front()
     }
 
-    /// Removes the lane's next entry and marks it as merged.
-    pub(super) fn pop(&mut self) -> Option<QueuedEntry> {
+    /// Dequeues the lane's next committed entry, and records it as placed in the merged order of all lanes.
+    pub(super) fn pop_next_entry(&mut self) -> Option<QueuedEntry> {
         let waiting = self.queue.pop_front()?;
         self.last_merged.advance(&waiting.entry);
         Some(waiting)
@@ -122,18 +122,18 @@ impl Lane {
     /// If a skipped entry has commands, because an inactive lane accepts none.
     pub(super) fn activate(&mut self, since: WallTime) {
         while self.peek().is_some_and(|waiting| waiting.entry.timestamp <= since) {
-            let Some(QueuedEntry { entry, .. }) = self.pop() else { break };
+            let Some(QueuedEntry { entry, .. }) = self.pop_next_entry() else { break };
             let idle = matches!(entry.content, Content::Nothing | Content::Configuration(_));
             assert!(idle, "{entry:?} came before its lane did, at {since:?}");
         }
         self.is_active = true;
     }
 
-    /// Advances the lane to `point`, which must not precede its current position.
+    /// Treats the lane's entries up to `point` as merged. `point` must not precede the last merged entry.
     pub(super) fn advance_to(&mut self, point: Point) {
         while self.queue.pop_front_if(|waiting| waiting.entry.index <= point.index).is_some() {}
         self.last_index = self.last_index.max(point.index);
-        self.committed_stamp = self.committed_stamp.max(point.timestamp);
+        self.committed_timestamp = self.committed_timestamp.max(point.timestamp);
         self.record_append(point.timestamp);
         (self.last_merged, self.is_active) = (point, true);
     }

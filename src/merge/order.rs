@@ -9,7 +9,7 @@ use super::lane::{Lane, QueuedEntry};
 use super::planted::{PlantedBug, is_planted};
 use super::{Content, Cut, Entry, Merged, Point};
 
-/// The settings of a merge.
+/// The settings for merging a multi-leader group's logs into one order.
 #[derive(Clone, Copy, Debug)]
 pub struct MergeConfig {
     /// How far ahead of the local clock another node's clock may be and still be followed.
@@ -34,13 +34,13 @@ pub struct MergeConfig {
 pub struct Merge {
     pub(super) config: MergeConfig,
     clock: HybridClock,
-    /// The number of entries merged so far.
+    /// The number of entries, from all lanes' logs, that have been placed in the merged order.
     pub(super) merged_index: Index,
     /// The highest lane id that was ever active. A lower id that is missing from `lanes` was removed.
-    newest_lane: GroupId,
+    highest_lane_id: GroupId,
     /// The active lanes, and those that are about to be added.
     pub(super) lanes: BTreeMap<GroupId, Lane>,
-    /// The size of the unmerged entries of all lanes, in bytes.
+    /// The total bytes of all lanes' committed entries that still wait for their place in the merged order.
     pub(super) backlog: usize,
 }
 
@@ -53,9 +53,10 @@ impl Merge {
     pub fn new(config: MergeConfig, cut: Cut) -> Self {
         assert!(!cut.lanes.is_empty(), "nothing is merged without lanes");
         let Cut { index, newest, lanes } = cut;
-        let lanes = lanes.into_iter().map(|(id, point)| (id, Lane::from_point(point))).collect();
+        let lanes =
+            lanes.into_iter().map(|(id, point)| (id, Lane::from_last_merged(point))).collect();
         let clock = HybridClock::new(config.clock_ahead_max);
-        Self { config, clock, merged_index: index, newest_lane: newest, lanes, backlog: 0 }
+        Self { config, clock, merged_index: index, highest_lane_id: newest, lanes, backlog: 0 }
     }
 
     /// Records that an entry with this timestamp was appended to the lane's local log. It need not be committed.
@@ -89,7 +90,7 @@ impl Merge {
     pub fn next_index(&self, lane: GroupId) -> Option<Index> {
         match self.lanes.get(&lane) {
             Some(known) => Some(known.last_index().next()),
-            None => (lane > self.newest_lane).then_some(Index(1)),
+            None => (lane > self.highest_lane_id).then_some(Index(1)),
         }
     }
 
@@ -97,16 +98,16 @@ impl Merge {
     pub fn take_merged(&mut self, now: WallTime) -> Option<Merged> {
         let (id, waiting) = self.earliest_entry()?;
         let timestamp = waiting.entry.timestamp;
-        let safe = self.active_lanes().all(|(_, lane)| lane.complete_upto_time() >= timestamp);
+        let safe = self.active_lanes().all(|(_, lane)| lane.known_upto_time() >= timestamp);
         if !safe || self.awaited_lane().is_some() {
             return None;
         }
-        let taken = self.lanes.get_mut(&id).and_then(Lane::pop);
+        let taken = self.lanes.get_mut(&id).and_then(Lane::pop_next_entry);
         let QueuedEntry { entry, queued_at } = taken.expect("it is the first: looked at above");
         self.merged_index = self.merged_index.next();
         self.backlog -= entry.cost();
         match entry.content {
-            Content::AddLane(lane) if lane > self.newest_lane => self.add_lane(lane, timestamp),
+            Content::AddLane(lane) if lane > self.highest_lane_id => self.add_lane(lane, timestamp),
             Content::RemoveLane(lane) => self.remove_lane(lane),
             _ => {}
         }
@@ -128,19 +129,19 @@ impl Merge {
     /// the lanes append empty entries in turn forever.
     pub fn wanted(&self, lane: GroupId, last: WallTime) -> Option<WallTime> {
         let wanted = if self.takes_part(lane) {
-            self.active_lanes().map(|(_, lane)| lane.appended_stamp()).max()
+            self.active_lanes().map(|(_, lane)| lane.appended_timestamp()).max()
         } else {
             self.awaited_lane().and_then(|(awaited, stamp)| (awaited == lane).then_some(stamp))
         };
         wanted.filter(|&wanted| wanted > last)
     }
 
-    /// Whether the merge depends on this lane's entries, because the lane is active or about to be added.
+    /// Whether ordering the group's entries requires this lane's log, because it is active or about to be added.
     pub fn needs(&self, lane: GroupId) -> bool {
         self.takes_part(lane) || self.awaited_lane().is_some_and(|(awaited, _)| awaited == lane)
     }
 
-    /// Returns the number of entries merged so far.
+    /// Returns the number of entries, from all lanes' logs, that have been placed in the merged order.
     pub const fn index(&self) -> Index {
         self.merged_index
     }
@@ -150,31 +151,31 @@ impl Merge {
         self.lanes.get(&lane).filter(|lane| lane.is_active).map(|lane| &lane.last_merged)
     }
 
-    /// Returns the number of committed entries that wait to be merged.
+    /// Returns the number of committed entries, in all active lanes, that wait for their place in the merged order.
     pub fn waiting(&self) -> usize {
         self.active_lanes().map(|(_, lane)| lane.queue_len()).sum()
     }
 
-    /// Whether a lane participates in the merge. A removed lane's remaining entries are never merged.
+    /// Whether the lane's log is currently being merged. A removed lane's remaining entries are never merged.
     pub fn takes_part(&self, lane: GroupId) -> bool {
         self.lanes.get(&lane).is_some_and(|lane| lane.is_active)
     }
 
-    /// Returns the current merge position, which covers exactly the entries that `take_merged` has returned.
+    /// Returns how far each lane's log has been merged: exactly up to the entries that `take_merged` has returned.
     pub fn cut(&self) -> Cut {
         let point = |(id, lane): (GroupId, &Lane)| {
             let mut point = lane.last_merged.clone();
-            if id == self.newest_lane && is_planted(PlantedBug::CutOfSeveralMoments) {
+            if id == self.highest_lane_id && is_planted(PlantedBug::CutOfSeveralMoments) {
                 point.index = lane.last_index();
             }
             (id, point)
         };
         let lanes = self.active_lanes().map(point).collect();
-        Cut { index: self.merged_index, newest: self.newest_lane, lanes }
+        Cut { index: self.merged_index, newest: self.highest_lane_id, lanes }
     }
 
-    /// Jumps to the position `cut` of an installed snapshot, keeping later queued entries. Returns false, and changes
-    /// nothing, if `cut` is not newer than the current position.
+    /// Skips each lane's entries up to `cut`, an installed snapshot's position, keeping later queued entries. Returns
+    /// false, and changes nothing, if `cut` is not newer than the current position.
     pub fn install(&mut self, cut: Cut) -> bool {
         if cut.index <= self.merged_index {
             return false;
@@ -184,25 +185,25 @@ impl Merge {
         for (id, point) in lanes {
             self.lanes.entry(id).or_default().advance_to(point);
         }
-        (self.merged_index, self.newest_lane) = (index, newest);
+        (self.merged_index, self.highest_lane_id) = (index, newest);
         self.recompute_backlog();
         true
     }
 
-    /// Returns the lanes that participate in the merge, ordered by id.
+    /// Returns the lanes whose logs are currently being merged, ordered by ID.
     pub(super) fn active_lanes(&self) -> impl Iterator<Item = (GroupId, &Lane)> {
         self.lanes.iter().filter(|(_, lane)| lane.is_active).map(|(&id, lane)| (id, lane))
     }
 
     /// Returns a lane's state, creating it for a future lane. Returns `None` for a removed lane.
     fn lane_mut(&mut self, id: GroupId) -> Option<&mut Lane> {
-        if id > self.newest_lane {
+        if id > self.highest_lane_id {
             return Some(self.lanes.entry(id).or_default());
         }
         self.lanes.get_mut(&id)
     }
 
-    /// Returns the next candidate for [`Self::take_merged`], which may not be ready to merge yet.
+    /// Returns the earliest waiting entry. [`Self::take_merged`] yields it only once all lanes reach its timestamp.
     pub fn peek(&self) -> Option<&Entry> {
         self.earliest_entry().map(|(_, waiting)| &waiting.entry)
     }
@@ -221,20 +222,20 @@ impl Merge {
         })
     }
 
-    /// Returns the lane about to be added and the timestamp that it must reach, if the merge is waiting for that.
+    /// Returns the lane about to be added and the timestamp that it must reach, if no entry can be ordered until it does.
     ///
     /// Waiting ensures that every replica skips the same prefix of the new lane's log.
     fn awaited_lane(&self) -> Option<(GroupId, WallTime)> {
         let (_, QueuedEntry { entry, .. }) = self.earliest_entry()?;
         let Content::AddLane(lane) = entry.content else { return None };
-        let frontier = self.lanes.get(&lane).map_or(WallTime(0), Lane::complete_upto_time);
-        let waits = lane > self.newest_lane && frontier < entry.timestamp;
+        let frontier = self.lanes.get(&lane).map_or(WallTime(0), Lane::known_upto_time);
+        let waits = lane > self.highest_lane_id && frontier < entry.timestamp;
         (waits && !is_planted(PlantedBug::LaneNotAwaited)).then_some((lane, entry.timestamp))
     }
 
     fn add_lane(&mut self, id: GroupId, since: WallTime) {
         self.lanes.entry(id).or_default().activate(since);
-        self.newest_lane = id;
+        self.highest_lane_id = id;
         // Drop the inactive lanes with a lower id, because lanes can be added only in increasing id order.
         self.lanes.retain(|other, lane| lane.is_active || *other > id);
         self.recompute_backlog();

@@ -1,20 +1,20 @@
-//! Bugs planted in the merge, for the tests to find (`base::planted`).
+//! Bugs planted in the merging of lanes' logs, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// Uncommitted entries advance the timestamp up to which a lane is merged.
+    /// A lane's log counts as complete up to the timestamp of an uncommitted entry, which may still be lost.
     FrontierFromUncommitted,
-    /// A leader's clock reading advances the timestamp up to which its lane is merged.
+    /// A lane's log counts as complete up to its leader's clock reading, although the next leader may be behind.
     FrontierFromPromise,
-    /// A write whose reply needs no state is acknowledged once committed, before its merged position is final.
+    /// A write that returns no result is acknowledged once committed, before its order among all lanes is final.
     AnsweredWhenCommitted,
     /// Entries with equal timestamps are ordered by local arrival time.
     TieBrokenByArrival,
-    /// Entries are identified by their index in their lane, so sessions are not shared between lanes.
+    /// Entries are numbered per lane instead of across lanes, so client sessions are not shared between lanes.
     OncePerLane,
-    /// A snapshot position uses one lane's commit index, but the other lanes' merged indices.
+    /// A snapshot records one lane's last committed entry as included, instead of its last merged entry.
     CutOfSeveralMoments,
     /// A read waits only for the entries of the lane that served it.
     ReadOfOneLane,
-    /// A new lane joins the merge before its earlier entries are known.
+    /// Merging continues with a newly added lane before that lane's earlier entries are known.
     LaneNotAwaited,
 }

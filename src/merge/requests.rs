@@ -12,12 +12,12 @@ pub enum Refusal {
     /// The lane was removed or has not joined yet. The client should use another lane.
     #[error("lane {0} takes no part in the merge")]
     NoPart(GroupId),
-    /// The backlog of entries that wait for a slow lane is over its limit.
+    /// Too many bytes of committed entries cannot be ordered yet, because they wait for a slow lane.
     #[error("{bytes} bytes of commands wait for lane {lane}, which has fallen silent")]
     Stalled {
-        /// The lane that holds up the merge.
+        /// The lagging lane that the other lanes' entries are waiting for.
         lane: GroupId,
-        /// The size of the backlog, in bytes.
+        /// The total size of the committed entries that wait to be merged, in bytes.
         bytes: usize,
     },
 }
@@ -31,7 +31,7 @@ pub struct LaneView {
     pub frontier: WallTime,
     /// How far `frontier` is behind the latest appended timestamp; 0 if no entry waits for this lane.
     pub lag: Micros,
-    /// Entries that are committed and wait for other lanes.
+    /// The number of this lane's committed entries that wait for other lanes to reach their timestamps.
     pub waiting: usize,
     /// How many microseconds the leader's clock was ahead of the local one at its last message. Network delay lowers
     /// this value.
@@ -48,11 +48,11 @@ impl Merge {
         if !self.takes_part(lane) {
             return Err(Refusal::NoPart(lane));
         }
-        // An empty backlog admits any size. Otherwise a command larger than the limit could never be admitted.
+        // Accept any size if no entries are waiting. Otherwise a command larger than the limit could never be accepted.
         if self.backlog == 0 || self.backlog + bytes <= self.config.backlog_bytes_max {
             return Ok(());
         }
-        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.complete_upto_time());
+        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.known_upto_time());
         let (lane, _) = slowest.expect("one takes part: looked at above");
         Err(Refusal::Stalled { lane, bytes: self.backlog })
     }
@@ -69,9 +69,9 @@ impl Merge {
         if is_planted(PlantedBug::AnsweredWhenCommitted) {
             return own.last_index();
         }
-        let horizon = self.active_lanes().map(|(_, lane)| lane.complete_upto_time()).min();
+        let horizon = self.active_lanes().map(|(_, lane)| lane.known_upto_time()).min();
         let horizon = horizon.unwrap_or_default();
-        // No waiting entry is final while a lane change is pending, because the change may add a lane or remove this one.
+        // No waiting entry has a final position while a queued entry may still add a lane or remove this one.
         let changes = |lane: &Lane| lane.queued_up_to(horizon).any(super::Entry::changes_lanes);
         let last = own.queued_up_to(horizon).last().map(|entry| entry.index);
         let changes = self.active_lanes().any(|(_, lane)| changes(lane));
@@ -94,7 +94,7 @@ impl Merge {
         }
         let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };
         let is_past = |lane: &Lane| {
-            lane.complete_upto_time() >= timestamp && lane.queued_up_to(timestamp).next().is_none()
+            lane.known_upto_time() >= timestamp && lane.queued_up_to(timestamp).next().is_none()
         };
         let all = self.active_lanes().all(|(_, lane)| is_past(lane));
         Ok(all.then_some(self.merged_index))
@@ -102,12 +102,15 @@ impl Merge {
 
     /// Returns the status of each active lane, for diagnostics.
     pub fn views(&self) -> impl Iterator<Item = LaneView> {
-        let wanted =
-            self.active_lanes().map(|(_, lane)| lane.appended_stamp()).max().unwrap_or_default();
+        let wanted = self
+            .active_lanes()
+            .map(|(_, lane)| lane.appended_timestamp())
+            .max()
+            .unwrap_or_default();
         self.active_lanes().map(move |(id, lane)| LaneView {
             lane: id,
-            frontier: lane.complete_upto_time(),
-            lag: Micros(wanted.0.saturating_sub(lane.complete_upto_time().0)),
+            frontier: lane.known_upto_time(),
+            lag: Micros(wanted.0.saturating_sub(lane.known_upto_time().0)),
             waiting: lane.queue_len(),
             skew_us: lane.clock_skew(),
         })

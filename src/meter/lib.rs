@@ -34,12 +34,12 @@ pub struct MeterPolicy {
     pub elements_max: usize,
     /// The maximum total size of the elements that one command may process.
     pub bytes_max: usize,
-    /// Whether a [`charge_newer_cost`] counts against the call's limit.
+    /// Whether the instructions passed to [`charge_if_version_counts`] count against the call's limit.
     pub counts_newer_costs: bool,
 }
 
 impl MeterPolicy {
-    /// The policy for work that must never be rejected.
+    /// No limits on elements or bytes, for commands that must not fail, such as a committed transaction's writes.
     pub const UNLIMITED: Self =
         Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_newer_costs: false };
 }
@@ -49,11 +49,11 @@ struct WorkMeter {
     total_work: Cell<u64>,
     /// The value of `total_work` at which the current time slice ends.
     work_at_slice_end: Cell<u64>,
-    /// The baseline that is subtracted from `total_work` to get the work charged to the current call.
+    /// The baseline that is subtracted from `total_work` to get the current call's instruction count.
     work_at_call_start: Cell<u64>,
     work_max: Cell<u64>,
     policy: Cell<&'static MeterPolicy>,
-    /// The extra bytes that the current call has produced by unpacking stored data.
+    /// The bytes by which the packed data that the current call has decoded exceeds its stored size.
     unpacked_bytes: Cell<usize>,
     is_cancelled: Cell<bool>,
 }
@@ -73,11 +73,11 @@ thread_local! {
 }
 
 /// Starts a time slice: tasks are suspended after `work` more instructions.
-pub fn begin_slice(work: u64) {
+pub fn begin_time_slice(work: u64) {
     METER.with(|meter| meter.work_at_slice_end.set(meter.total_work.get().saturating_add(work)));
 }
 
-/// Whether a task would be suspended at its next charge.
+/// Returns whether the time slice is used up, so that a task would be suspended when it next counts instructions.
 #[inline]
 pub fn is_time_slice_over() -> bool {
     METER.with(|meter| meter.total_work.get() >= meter.work_at_slice_end.get())
@@ -110,13 +110,13 @@ pub fn raise_work_limit(work: u64) {
     METER.with(|meter| meter.work_max.set(meter.work_max.get().saturating_add(work)));
 }
 
-/// Records that the current call has unpacked data to `bytes` more than its stored size.
+/// Records that the current call has decoded packed data, which takes `bytes` more memory than its stored form.
 #[inline]
 pub fn add_unpacked_bytes(bytes: usize) {
     METER.with(|meter| meter.unpacked_bytes.update(|sum| sum.saturating_add(bytes)));
 }
 
-/// Returns the sum of [`add_unpacked_bytes`] in the current call, which raises limits derived from the stored size.
+/// Returns the current call's total of [`add_unpacked_bytes`]. Limits based on the stored data size grow by it.
 #[inline]
 pub fn unpacked_bytes() -> usize {
     METER.with(|meter| meter.unpacked_bytes.get())
@@ -136,7 +136,7 @@ pub fn used() -> u64 {
 
 /// Returns whether the current call has exceeded its limit or was cancelled. The call must poll this to stop.
 #[inline]
-pub fn is_exhausted() -> bool {
+pub fn is_over_limit() -> bool {
     METER.with(|meter| used() > meter.work_max.get() || meter.is_cancelled.get())
 }
 
@@ -160,9 +160,9 @@ pub fn charge_bytes(work: u64, bytes: usize) {
     charge(work + bytes as u64 / BYTES_PER_INSTRUCTION);
 }
 
-/// Charges work that was free in older cluster versions. Under their policy it counts only towards the time slice.
+/// Charges instructions that older cluster versions did not count. There they only use up the time slice.
 #[inline]
-pub fn charge_newer_cost(work: u64) {
+pub fn charge_if_version_counts(work: u64) {
     if policy().counts_newer_costs { charge(work) } else { tick(work) }
 }
 

@@ -32,7 +32,7 @@ pub enum Progress<T, Rest> {
 
 /// A suspended computation that will return a `T`. It owns its data, so no partial state is visible.
 pub struct Task<T> {
-    /// The coroutine, which yields its current call's work when it suspends. `None` once it has finished.
+    /// The coroutine, which yields the running call's instruction count when it suspends. `None` once finished.
     coroutine: Option<Coroutine<(), u64, T>>,
     call_work_used: u64,
 }
@@ -57,7 +57,7 @@ impl<T> Task<T> {
         }
     }
 
-    /// Returns the work charged to the suspended call, plus one unit for each byte that it has unpacked.
+    /// Returns the suspended call's instruction count, plus one for each byte of stream entries that it has unpacked.
     pub const fn call_work_used(&self) -> u64 {
         self.call_work_used
     }
@@ -79,7 +79,7 @@ impl<T> Task<T> {
         // Take the coroutine out, so that `drop` does not resume it after a panic.
         let mut coroutine = self.coroutine.take().expect("it is not done");
         // Scoped thread-locals do not nest across stack switches, so this scope resets whatever the task leaves set.
-        match PAUSE.set(&no_pause, || coroutine.resume(())) {
+        match PAUSE.set(&noop_pause_hook, || coroutine.resume(())) {
             CoroutineResult::Yield(used) => {
                 (self.coroutine, self.call_work_used) = (Some(coroutine), used);
                 None
@@ -120,7 +120,7 @@ pub fn with_pause_hook<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) ->
 pub fn pause() {
     if PAUSE.is_set() && !METER.with(|meter| meter.is_cancelled.get()) {
         // Leaving the inner scope restores this task's pause function when the task resumes.
-        PAUSE.with(|pause| PAUSE.set(&no_pause, pause));
+        PAUSE.with(|pause| PAUSE.set(&noop_pause_hook, pause));
     }
 }
 
@@ -128,7 +128,7 @@ fn suspend(yielder: &Yielder<(), u64>) {
     let (used, saved_policy, work_max) =
         (used(), policy(), METER.with(|meter| meter.work_max.get()));
     let unpacked = unpacked_bytes();
-    // Unpacked bytes are reported as work: they cost few instructions, but use memory like a long call.
+    // Add unpacked stream bytes to the reported instruction count: they are cheap, but hold memory like a long call.
     yielder.suspend(used.saturating_add(unpacked as u64));
     METER.with(|meter| {
         meter.work_at_call_start.set(meter.total_work.get() - used);
@@ -138,4 +138,4 @@ fn suspend(yielder: &Yielder<(), u64>) {
     });
 }
 
-const fn no_pause() {}
+const fn noop_pause_hook() {}

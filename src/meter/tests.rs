@@ -6,7 +6,7 @@ use super::*;
 /// Charges 10 instructions at a time until the limit is exceeded, and returns the total.
 fn exhaust_work_limit(work_max: u64) -> u64 {
     begin_call(work_max);
-    while !is_exhausted() {
+    while !is_over_limit() {
         charge(10);
         tick(7);
     }
@@ -15,7 +15,7 @@ fn exhaust_work_limit(work_max: u64) -> u64 {
 
 #[test]
 fn interleaved_calls_stop_where_they_would_alone() {
-    begin_slice(50);
+    begin_time_slice(50);
     let mut running =
         vec![Task::start(|| exhaust_work_limit(1_000)), Task::start(|| exhaust_work_limit(3_000))];
     let (mut results, mut pauses) = (Vec::new(), 0);
@@ -25,7 +25,7 @@ fn interleaved_calls_stop_where_they_would_alone() {
             Progress::Suspended(task) => {
                 pauses += 1;
                 assert_eq!(exhaust_work_limit(25), 30, "work outside a task is never suspended");
-                begin_slice(50);
+                begin_time_slice(50);
                 running.push(task.resume());
             }
         }
@@ -38,7 +38,7 @@ fn interleaved_calls_stop_where_they_would_alone() {
 fn a_dropped_task_ends_and_frees_what_it_owns() {
     let owned = Rc::new(());
     let held = owned.clone();
-    begin_slice(50);
+    begin_time_slice(50);
     let progress = Task::start(move || (exhaust_work_limit(u64::MAX), held));
     assert!(matches!(&progress, Progress::Suspended(task) if task.call_work_used() > 0));
     drop(progress);
@@ -48,7 +48,7 @@ fn a_dropped_task_ends_and_frees_what_it_owns() {
 
 #[test]
 fn pause_hook_applies_only_within_its_scope() {
-    begin_slice(0);
+    begin_time_slice(0);
     let mut progress = Task::start(|| {
         let wrapped = Cell::new(0);
         let keep = |pause: &dyn Fn()| {

@@ -9,7 +9,7 @@ use sunstar_base::NodeId;
 use sunstar_base::collections::ColdSort;
 
 use crate::digest::Problem;
-use crate::rules::{self, short_list};
+use crate::rules::{self, join_truncated};
 
 /// The pseudo-rule for problems that `ctl health` detects itself: an unresponsive or unready node or shard master.
 pub const SYMPTOM_RULE: &str = "symptom";
@@ -18,27 +18,27 @@ pub const SYMPTOM_RULE: &str = "symptom";
 struct RootCause {
     cause: &'static str,
     /// The health rules that count as symptoms of this cause, but only on the nodes that the cause affects.
-    local_effects: &'static [&'static str],
+    local_symptoms: &'static [&'static str],
     /// The health rules that count as symptoms of this cause on any node.
-    global_effects: &'static [&'static str],
+    global_symptoms: &'static [&'static str],
 }
 
 /// The root causes in priority order. A problem is attributed to the first one that matches.
 const ROOT_CAUSES: &[RootCause] = &[
     RootCause {
         cause: "node_refused",
-        local_effects: &["node_down", "replica_down", "replica_in_doubt"],
-        global_effects: &["awaiting_members", "no_leader", SYMPTOM_RULE],
+        local_symptoms: &["node_down", "replica_down", "replica_in_doubt"],
+        global_symptoms: &["awaiting_members", "no_leader", SYMPTOM_RULE],
     },
     RootCause {
         cause: "awaiting_members",
-        local_effects: &["node_down", "replica_down"],
-        global_effects: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
+        local_symptoms: &["node_down", "replica_down"],
+        global_symptoms: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
     },
     RootCause {
         cause: "majority_down",
-        local_effects: &["node_down", "replica_down"],
-        global_effects: &[
+        local_symptoms: &["node_down", "replica_down"],
+        global_symptoms: &[
             "no_leader",
             "commit_stalled",
             "lane_lagging",
@@ -49,13 +49,17 @@ const ROOT_CAUSES: &[RootCause] = &[
     },
     RootCause {
         cause: "node_down",
-        local_effects: &["replica_down"],
-        global_effects: &["no_leader", SYMPTOM_RULE],
+        local_symptoms: &["replica_down"],
+        global_symptoms: &["no_leader", SYMPTOM_RULE],
     },
-    RootCause { cause: "drained_node_down", local_effects: &["replica_down"], global_effects: &[] },
-    RootCause { cause: "catching_up", local_effects: &["replica_lagging"], global_effects: &[] },
-    RootCause { cause: "disk_stalled", local_effects: &["replica_lagging"], global_effects: &[] },
-    RootCause { cause: "no_leader", local_effects: &[], global_effects: &[SYMPTOM_RULE] },
+    RootCause {
+        cause: "drained_node_down",
+        local_symptoms: &["replica_down"],
+        global_symptoms: &[],
+    },
+    RootCause { cause: "catching_up", local_symptoms: &["replica_lagging"], global_symptoms: &[] },
+    RootCause { cause: "disk_stalled", local_symptoms: &["replica_lagging"], global_symptoms: &[] },
+    RootCause { cause: "no_leader", local_symptoms: &[], global_symptoms: &[SYMPTOM_RULE] },
 ];
 
 /// Returns one summary for each cause, the most urgent first, and sets each problem's `cause` to its summary's rule.
@@ -64,7 +68,7 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
         problem.cause.clone_from(&problem.rule);
     }
     for explanation in ROOT_CAUSES {
-        explanation.apply(problems);
+        explanation.attribute_problems(problems);
     }
     let mut causes: Vec<&str> = problems.iter().map(|it| it.cause.as_str()).collect();
     causes.cold_sort();
@@ -77,10 +81,10 @@ pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
 }
 
 impl RootCause {
-    fn apply(&self, problems: &mut [Problem]) {
+    fn attribute_problems(&self, problems: &mut [Problem]) {
         let mut caused = problems.iter().filter(|it| it.cause == self.cause).peekable();
         let Some(&first) = caused.peek() else { return };
-        // Problems on nodes that the cause does not name are reported separately.
+        // Collect the nodes that the root cause affects, because symptoms on other nodes are reported separately.
         let nodes: Vec<NodeId> = match extract_node_ids(&first.subject).next() {
             Some(_) => caused.flat_map(|it| extract_node_ids(&it.subject)).collect(),
             None => caused.flat_map(|it| extract_node_ids(&it.message)).collect(),
@@ -88,8 +92,8 @@ impl RootCause {
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
             let is_affected = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
-            let is_local_effect = is_affected && self.local_effects.contains(&rule);
-            if is_local_effect || self.global_effects.contains(&rule) {
+            let is_local_effect = is_affected && self.local_symptoms.contains(&rule);
+            if is_local_effect || self.global_symptoms.contains(&rule) {
                 self.cause.clone_into(&mut problem.cause);
             }
         }
@@ -101,13 +105,13 @@ fn summarize_cause(cause: &str, problems: &[Problem]) -> Problem {
     let merge_rule =
         |rule: &str| merge_problems(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
     let mut summary = merge_rule(cause);
-    // The summary shows only the first message, so append any down nodes that it omits.
+    // The summary shows only the first problem's message, so append any down nodes that it omits.
     let shown: Vec<_> = extract_node_ids(&summary.message).collect();
     let down = all().filter(|it| it.rule == rules::NODE_DOWN.name && it.rule != cause);
     let hidden = down.flat_map(|it| extract_node_ids(&it.subject)).filter(|it| !shown.contains(it));
     let hidden = Vec::from_iter(hidden.collect::<BTreeSet<_>>());
     if !hidden.is_empty() {
-        summary.message = format!("{}; also down: {}", summary.message, short_list(&hidden));
+        summary.message = format!("{}; also down: {}", summary.message, join_truncated(&hidden));
     }
     let worst = all().min_by_key(|it| Reverse(it.severity));
     if let Some(worst) = worst.filter(|it| it.severity > summary.severity) {
@@ -131,7 +135,7 @@ fn merge_problems(problems: &[&Problem]) -> Problem {
     merged.nodes.cold_sort();
     merged.nodes.dedup();
     if !others.is_empty() {
-        merged.message = format!("{} (also {})", merged.message, short_list(&others));
+        merged.message = format!("{} (also {})", merged.message, join_truncated(&others));
     }
     merged
 }
@@ -158,7 +162,8 @@ mod tests {
     #[test]
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
-            for &name in [&[it.cause], it.local_effects, it.global_effects].into_iter().flatten() {
+            for &name in [&[it.cause], it.local_symptoms, it.global_symptoms].into_iter().flatten()
+            {
                 let exists = rules::all_rules().any(|rule| rule.name == name);
                 assert!(name == SYMPTOM_RULE || exists, "{name}");
             }

@@ -7,14 +7,14 @@ use sunstar_base::histogram::Histogram;
 use crate::report::CoreMetrics;
 
 /// Outcomes of native commands that do not count as errors.
-const NORMAL_OUTCOMES: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
+const NON_ERROR_OUTCOMES: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
 
-/// Native outcomes that only make the client library send the command again.
+/// The native protocol's result codes that the client library handles itself, by resending the command.
 const RETRY_OUTCOMES: &[&str] =
     &["not_leader", "wrong_group", "wrong_slot", "superseded", "reply_full", "window_exceeded"];
 
-/// Redis errors that only redirect.
-const REDIRECTS: &[&str] = &["MOVED", "ASK"];
+/// The Redis error codes that redirect the client to another node instead of reporting a failure.
+const REDIRECT_CODES: &[&str] = &["MOVED", "ASK"];
 
 #[derive(Debug, Default)]
 pub(crate) struct CommandStats {
@@ -24,14 +24,14 @@ pub(crate) struct CommandStats {
     pub durations: BTreeMap<(&'static str, String), Histogram>,
     /// Error replies to Redis clients, by code.
     pub redis_errors: BTreeMap<String, u64>,
-    /// Errors that applications see, by native outcome or Redis code.
+    /// The number of errors that reach applications, by native-protocol result code or Redis error code.
     pub errors: BTreeMap<String, u64>,
 }
 
 impl CommandStats {
     pub(crate) fn add(&mut self, core: &CoreMetrics) {
         for (command, outcome, count) in core.native_commands.outcomes() {
-            if !NORMAL_OUTCOMES.iter().chain(RETRY_OUTCOMES).any(|it| *it == outcome) {
+            if !NON_ERROR_OUTCOMES.iter().chain(RETRY_OUTCOMES).any(|it| *it == outcome) {
                 *self.errors.entry(outcome.clone()).or_default() += count;
             }
             *self.outcomes.entry(("native", command, outcome)).or_default() += count;
@@ -51,7 +51,7 @@ impl CommandStats {
             }
         }
         for (code, count) in &core.redis_commands.errors {
-            if !REDIRECTS.contains(&code.as_str()) {
+            if !REDIRECT_CODES.contains(&code.as_str()) {
                 *self.errors.entry(code.clone()).or_default() += count;
             }
             *self.redis_errors.entry(code.clone()).or_default() += count;
@@ -62,7 +62,7 @@ impl CommandStats {
     pub(crate) fn command_count(&self) -> u64 {
         let counts =
             self.outcomes.iter().filter(|((.., it), _)| !RETRY_OUTCOMES.contains(&it.as_str()));
-        let redirects = REDIRECTS.iter().filter_map(|code| self.redis_errors.get(*code));
+        let redirects = REDIRECT_CODES.iter().filter_map(|code| self.redis_errors.get(*code));
         counts.map(|(_, count)| count).sum::<u64>().saturating_sub(redirects.sum())
     }
 

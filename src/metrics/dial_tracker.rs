@@ -4,7 +4,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, Micros, NodeId, Time};
 
 /// How long connection attempts must go unanswered before the node counts as failing.
-const FAILURE_THRESHOLD: Micros = Micros::from_secs(2);
+const UNANSWERED_TIMEOUT: Micros = Micros::from_secs(2);
 
 /// How long an unanswered attempt is remembered. A gateway connects only while it has commands to forward.
 const ATTEMPT_TTL: Micros = Micros::from_secs(10);
@@ -52,7 +52,7 @@ impl DialTracker {
     /// Returns the nodes that stayed up but kept failing to answer. `up_since` gives the time at which a node came up.
     pub fn failing(&self, now: Time, up_since: impl Fn(NodeId) -> Option<Time>) -> Vec<NodeId> {
         let failing = self.0.iter().filter(|(node, it)| {
-            it.last_attempt_at(now).is_some_and(|at| it.started_at + FAILURE_THRESHOLD <= at)
+            it.last_attempt_at(now).is_some_and(|at| it.started_at + UNANSWERED_TIMEOUT <= at)
                 && up_since(**node).is_some_and(|at| at <= it.started_at)
         });
         failing.map(|it| *it.0).collect()

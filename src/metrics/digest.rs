@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Index, Micros, NodeId, Term};
-use sunstar_placement::{Forecast, SlotRange};
+use sunstar_placement::{LoadForecast, SlotRange};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
@@ -31,14 +31,14 @@ pub struct HealthDigest {
     pub(crate) in_transit: Vec<SlotRange>,
     /// The shard master's latest forecast for spreading the slots over more groups.
     #[serde(skip)]
-    pub(crate) forecast: Option<Forecast>,
+    pub(crate) forecast: Option<LoadForecast>,
     /// The first few problems of each health rule.
     pub(crate) problems: Vec<Problem>,
     /// The total number of problems for each rule that has any.
     pub(crate) problem_counts: BTreeMap<String, usize>,
     /// Recent rates with their timestamps, oldest first.
-    pub(crate) history: Vec<(u64, RatePoint)>,
-    pub(crate) events: Vec<Event>,
+    pub(crate) history: Vec<(u64, HistoryPoint)>,
+    pub(crate) events: Vec<HealthEvent>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ pub(crate) struct CoreLoad {
     pub leads: usize,
 }
 
-/// A group as its leader sees it.
+/// A group's Raft state, size and load, as reported by its leader.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct LeaderReport {
@@ -115,16 +115,16 @@ pub(crate) struct LeaderReport {
 
 /// One history point, as an array for compactness: commands per second, errors per second, median and p99 command
 /// latency, p99 log write latency (all in µs, or zero), and the busiest core's load in percent.
-pub(crate) type RatePoint = [u64; 6];
+pub(crate) type HistoryPoint = [u64; 6];
 
-/// The number of leading [`RatePoint`] elements that are summed across nodes. The rest use the maximum.
+/// The number of leading [`HistoryPoint`] elements that are summed across nodes. The rest use the maximum.
 pub(crate) const SUMMED_RATE_COUNT: usize = 2;
 
 /// A health rule violation that has outlasted the rule's grace period.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Problem {
-    /// The name of the rule.
+    /// The name of the violated health rule.
     pub rule: String,
     /// The problem's urgency.
     pub severity: Severity,
@@ -145,7 +145,7 @@ pub struct Problem {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Event {
+pub(crate) struct HealthEvent {
     pub at_ms: u64,
     pub node: NodeId,
     pub severity: Severity,
@@ -200,7 +200,7 @@ impl HealthDigest {
         }
     }
 
-    /// Converts all times to a clock that is `by_ms` ahead.
+    /// Adds `by_ms` to all timestamps in the health summary, to correct for the clock offset between nodes.
     pub(crate) fn shift_times(mut self, by_ms: i64) -> Self {
         let points = self.history.iter_mut().map(|(at_ms, _)| at_ms);
         let events = self.events.iter_mut().map(|event| &mut event.at_ms);
@@ -215,7 +215,7 @@ impl CrossGroupLoad {
     fn from_span(span: &SampleSpan<'_>) -> Option<Self> {
         let transactions = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.committed);
         let conflicts = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.conflicts);
-        let ages = span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_hold_ms);
+        let ages = span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_ms);
         let load = Self {
             transactions: transactions(span.to),
             conflicts: conflicts(span.to),
@@ -247,7 +247,7 @@ impl LeaderReport {
     }
 }
 
-pub(crate) fn rates_of(span: &SampleSpan<'_>) -> RatePoint {
+pub(crate) fn rates_of(span: &SampleSpan<'_>) -> HistoryPoint {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [
@@ -263,6 +263,6 @@ pub(crate) fn rates_of(span: &SampleSpan<'_>) -> RatePoint {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { message, rule, remedy, nodes, .. } = self;
-        write!(f, "{message} ({rule} on {}). {remedy}", rules::short_list(nodes))
+        write!(f, "{message} ({rule} on {}). {remedy}", rules::join_truncated(nodes))
     }
 }

@@ -21,7 +21,7 @@ pub struct Scrape {
     /// The result of the health rules.
     pub digest: Arc<HealthDigest>,
     /// Whether to include series per group, of which there may be thousands.
-    pub with_groups: bool,
+    pub per_group_series: bool,
 }
 
 impl Scrape {
@@ -45,7 +45,7 @@ impl Scrape {
         let (report, single) = (&sample.report, |value| vec![(Vec::new(), value)]);
         match source {
             MetricSource::Node(value) => single(value(sample)),
-            MetricSource::Sum(value) => single(report.sum(value).into()),
+            MetricSource::CoreSum(value) => single(report.sum(value).into()),
             MetricSource::LeaderSum(value) => {
                 single(report.led_groups().map(|(_, it)| value(it)).sum::<u64>().into())
             }
@@ -58,10 +58,10 @@ impl Scrape {
                 let watched = report.peers.iter().filter(|peer| peer.watched);
                 watched.map(|it| (vec![it.node.to_string()], value(it))).collect()
             }
-            MetricSource::Replica(value) if self.with_groups => {
+            MetricSource::Replica(value) if self.per_group_series => {
                 report.replicas().map(|it| (vec![it.group.to_string()], value(it))).collect()
             }
-            MetricSource::Member(value) if self.with_groups => {
+            MetricSource::Member(value) if self.per_group_series => {
                 let members = report
                     .led_groups()
                     .flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));

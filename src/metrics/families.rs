@@ -6,7 +6,7 @@ use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
 
-use self::MetricSource::{Core, Health, Labelled, LeaderSum, Member, Node, Peer, Replica, Sum};
+use self::MetricSource::{Core, CoreSum, Health, Labelled, LeaderSum, Member, Node, Peer, Replica};
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
 use crate::supervision::backup_age_s;
@@ -22,8 +22,8 @@ pub(crate) struct MetricFamily {
 /// A metric's scope (one series per node, core, peer, …) and the function that reads its value.
 pub(crate) enum MetricSource {
     Node(fn(&Sample) -> MetricValue),
-    /// One series: the sum over all cores.
-    Sum(fn(&CoreReport) -> u64),
+    /// A metric with a single time series per node, summed over all cores.
+    CoreSum(fn(&CoreReport) -> u64),
     /// One series: the sum over the groups that this node leads, so that summing nodes gives the cluster total.
     LeaderSum(fn(&GroupStatus) -> u64),
     Core(fn(&CoreReport) -> MetricValue),
@@ -133,62 +133,62 @@ const COMMAND_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_redis_clients",
         "Connected Redis clients",
-        Sum(|it| it.meters.redis_clients as u64),
+        CoreSum(|it| it.meters.redis_clients as u64),
     ),
     counter(
         "sunstar_redis_keyspace_hits",
         "Key lookups of Redis commands that found a key",
-        Sum(|it| it.meters.redis_commands.hits),
+        CoreSum(|it| it.meters.redis_commands.hits),
     ),
     counter(
         "sunstar_redis_keyspace_misses",
         "Key lookups of Redis commands that found none",
-        Sum(|it| it.meters.redis_commands.misses),
+        CoreSum(|it| it.meters.redis_commands.misses),
     ),
     counter(
         "sunstar_cross_group_transactions",
         "Transactions across groups that this node has led to their end",
-        Sum(|it| it.meters.txn_stats.committed),
+        CoreSum(|it| it.meters.txn_stats.committed),
     ),
     counter(
         "sunstar_cross_group_reads",
         "Reads of several groups that needed no hold",
-        Sum(|it| it.meters.txn_stats.reads),
+        CoreSum(|it| it.meters.txn_stats.reads),
     ),
     counter(
         "sunstar_cross_group_conflicts",
         "Times that such a transaction met a lock, or was taken for abandoned",
-        Sum(|it| it.meters.txn_stats.conflicts),
+        CoreSum(|it| it.meters.txn_stats.conflicts),
     ),
     counter(
         "sunstar_cross_group_resolved",
         "Times that this node has finished one that was abandoned or in doubt",
-        Sum(|it| it.meters.txn_stats.resolved_abandoned),
+        CoreSum(|it| it.meters.txn_stats.resolved_abandoned),
     ),
     gauge(
         "sunstar_cross_group_held_slots",
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
-        Sum(|it| it.meters.txn_stats.prepared_slots),
+        CoreSum(|it| it.meters.txn_stats.prepared_slots),
     ),
     gauge(
         "sunstar_cross_group_oldest_hold_seconds",
         "How long the oldest of these holds has been seen, in steps of half a second",
-        Node(oldest_prepare_age),
+        Node(oldest_prepared_txn_age),
     ),
     counter(
         "sunstar_deduplicated_commands",
         "Retries answered from a session instead of executed again; every replica counts them",
-        Sum(|it| it.status.deduplicated),
+        CoreSum(|it| it.status.deduplicated),
     ),
     counter(
         "sunstar_dropped_clients",
         "Clients closed because their buffers were too large",
-        Sum(|it| it.meters.dropped_clients),
+        CoreSum(|it| it.meters.dropped_clients),
     ),
     counter(
         "sunstar_protocol_errors",
         "Native and peer connections closed for malformed frames or a refused handshake",
-        Sum(|it| it.meters.protocol_errors),
+        CoreSum(|it| it.meters.protocol_errors),
     ),
 ];
 
@@ -202,12 +202,12 @@ const DATA_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_expired_keys",
         "Keys that expired while this node led their group",
-        Sum(|it| it.status.expired_keys),
+        CoreSum(|it| it.status.expired_keys),
     ),
     counter(
         "sunstar_evicted_keys",
         "Keys that were evicted while this node led their group",
-        Sum(|it| it.status.evicted_keys),
+        CoreSum(|it| it.status.evicted_keys),
     ),
     gauge(
         "sunstar_sessions",
@@ -244,7 +244,7 @@ const DATA_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_divergences",
         "State mismatches found between replicas",
-        Sum(|it| it.status.divergences),
+        CoreSum(|it| it.status.divergences),
     ),
     gauge(
         "sunstar_slot_owners",
@@ -254,7 +254,7 @@ const DATA_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_spreading_forecast_percent",
         "Inputs and result of the forecast by which gathered slots are spread",
-        Labelled(&["figure"], forecast_series),
+        Labelled(&["figure"], load_forecast_series),
     ),
 ];
 
@@ -475,7 +475,7 @@ const fn histogram(name: &'static str, help: &'static str, source: MetricSource)
     MetricFamily { name, help, kind: MetricType::Histogram, source }
 }
 
-fn forecast_series(sample: &Sample) -> Vec<Series> {
+fn load_forecast_series(sample: &Sample) -> Vec<Series> {
     let percentages = sample.report.keys.forecast.into_iter().flat_map(|it| it.named_percentages());
     percentages.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
 }
@@ -500,9 +500,9 @@ fn duration_series(sample: &Sample) -> Vec<Series> {
     series.collect()
 }
 
-fn oldest_prepare_age(sample: &Sample) -> MetricValue {
+fn oldest_prepared_txn_age(sample: &Sample) -> MetricValue {
     let oldest_ms =
-        sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_hold_ms).max();
+        sample.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_ms).max();
     MetricValue::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 
@@ -514,7 +514,7 @@ fn redis_errors(sample: &Sample) -> Vec<Series> {
 impl MetricSource {
     pub(crate) const fn labels(&self) -> &'static [&'static str] {
         match self {
-            Node(_) | Sum(_) | LeaderSum(_) => &[],
+            Node(_) | CoreSum(_) | LeaderSum(_) => &[],
             Core(_) => &["core"],
             Peer(_) => &["peer"],
             Replica(_) => &["group"],

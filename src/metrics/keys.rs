@@ -2,26 +2,30 @@
 
 use serde::Serialize;
 use sunstar_base::GroupId;
-use sunstar_placement::{CoreLoad, Forecast, NodeLoad, PlanStatus, ShardMap};
+use sunstar_placement::{CoreLoad, LoadForecast, NodeLoad, PlanStatus, ShardMap};
 
 use crate::report::CoreReport;
-use crate::rules::short_list;
+use crate::rules::join_truncated;
 use crate::sample::{Sample, SampleSpan};
 
-/// Which groups hold the keys, and the reason for that layout.
+/// A report of which groups own slots, and the reason for that placement.
 #[derive(Debug, Default, Serialize)]
-pub struct KeysReport {
+pub struct KeyPlacementReport {
     /// The groups that own slots.
     pub(crate) groups: Vec<GroupId>,
     layout: &'static str,
-    pub(crate) forecast: Option<Forecast>,
-    /// A human-readable summary of the groups, layout and forecast.
+    pub(crate) forecast: Option<LoadForecast>,
+    /// A human-readable summary of which groups own slots, why, and the load forecast for spreading them.
     text: String,
 }
 
-impl KeysReport {
+impl KeyPlacementReport {
     /// Builds the report from `map` and the shard master's latest responses to this node's reports.
-    pub fn new(map: &ShardMap, forecast: Option<Forecast>, outlook: Option<&PlanStatus>) -> Self {
+    pub fn new(
+        map: &ShardMap,
+        forecast: Option<LoadForecast>,
+        outlook: Option<&PlanStatus>,
+    ) -> Self {
         let (groups, layout) = (map.owning_groups(), map.layout);
         let forecast = forecast.filter(|_| layout.is_automatic());
         let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
@@ -34,7 +38,7 @@ impl KeysReport {
             }
             None => String::new(),
         };
-        let text = format!("Keys are in {}: {layout}.{memory}{load}", short_list(&groups));
+        let text = format!("Keys are in {}: {layout}.{memory}{load}", join_truncated(&groups));
         Self { groups, layout: layout.name(), forecast, text }
     }
 }
@@ -56,7 +60,7 @@ pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
         }
     };
     let Sample { report, host, .. } = span.to;
-    let allowed = host.cpu_quota.map_or(u64::MAX, |cpus| cpus as u64 * span.length.0);
+    let allowed = host.cpu_quota.map_or(u64::MAX, |cpus| cpus as u64 * span.duration.0);
     let unused = allowed.saturating_sub(span.increase(|it| it.host.cpu_time.0));
     let idle = span.increase(|it| it.host.idle_time.0).min(unused);
     NodeLoad {

@@ -33,13 +33,13 @@ mod usage;
 pub use dial_tracker::DialTracker;
 pub use digest::{HealthDigest, Problem, RedisListener};
 pub use exposition::Scrape;
-pub use keys::KeysReport;
+pub use keys::KeyPlacementReport;
 pub use monitor::{Monitor, SAMPLE_INTERVAL};
 pub use overview::{ClusterHealth, Overview};
 pub use report::{
     CoreMetrics, CoreReport, NodeReport, PeerReport, REMOVED_MESSAGE, RejectedNode, SecurityReport,
 };
-pub use requests::{NativeCounts, RequestTracker};
+pub use requests::{NativeCommandStats, RequestTracker};
 pub use sample::{DiskSpace, HostStats, Sample};
 pub use sunstar_base::histogram::Histogram;
 pub use supervision::{SupervisionReport, zone_loss_text};

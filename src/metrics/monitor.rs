@@ -7,7 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{NodeLoad, NodeState};
 
-use crate::digest::{Event, HealthDigest, Problem, RatePoint, RedisListener, rates_of};
+use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, Problem, RedisListener, rates_of};
 use crate::keys::node_load;
 use crate::rules::{self, Finding, Rule, RuleInput, Severity};
 use crate::sample::{Sample, SampleSpan};
@@ -18,10 +18,10 @@ use crate::usage::CommandRates;
 pub const SAMPLE_INTERVAL: Micros = Micros::from_secs(2);
 /// The number of history points kept, which covers five minutes.
 pub(crate) const HISTORY_MAX: usize = 150;
-/// How far back the rules that count events look, at most.
+/// The longest interval over which health rules count recent events.
 const LOOKBACK_WINDOW: Micros = Micros::from_secs(60);
 /// The interval between the samples kept as baselines for health rules that count recent events.
-const LOOKBACK_STEP: Micros = Micros::from_secs(10);
+const BASELINE_INTERVAL: Micros = Micros::from_secs(10);
 const EVENTS_MAX: usize = 50;
 /// The maximum number of problems or groups listed individually, as thousands may be alike.
 pub(crate) const LISTED_ITEMS_MAX: usize = 8;
@@ -32,15 +32,15 @@ pub struct Monitor {
     node: NodeId,
     redis_listeners: Vec<RedisListener>,
     last_sample: Option<(Time, Arc<Sample>)>,
-    /// Earlier samples within the window, oldest first.
+    /// One sample per `BASELINE_INTERVAL` within `LOOKBACK_WINDOW`, oldest first, for rules that count recent events.
     recent_samples: VecDeque<(Time, Arc<Sample>)>,
     /// The current violations of each health rule, by subject.
     findings: BTreeMap<&'static str, BTreeMap<String, ActiveFinding>>,
     /// The health summary of the latest sample, without problems or history.
     digest: HealthDigest,
     command_rates: CommandRates,
-    history: VecDeque<(u64, RatePoint)>,
-    events: VecDeque<Event>,
+    history: VecDeque<(u64, HistoryPoint)>,
+    events: VecDeque<HealthEvent>,
 }
 
 #[derive(Debug)]
@@ -95,10 +95,10 @@ impl Monitor {
     }
 
     /// Returns the load between the previous sample and `sample`, if slot placement is automatic.
-    pub fn load_since_last(&self, now: Time, sample: &Sample) -> Option<NodeLoad> {
+    pub fn load_since_last_sample(&self, now: Time, sample: &Sample) -> Option<NodeLoad> {
         let (at, from) =
             self.last_sample.as_ref().filter(|_| sample.report.map.layout.is_automatic())?;
-        Some(node_load(&SampleSpan { from, to: sample, length: now.since(*at) }))
+        Some(node_load(&SampleSpan { from, to: sample, duration: now.since(*at) }))
     }
 
     /// Returns the node state to report to the shard master, if the cluster version supports that.
@@ -114,29 +114,29 @@ impl Monitor {
             sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.slot_usage));
         let (cores, sample): (Vec<_>, _) = (cores.collect(), &Arc::new(sample));
         self.recent_samples.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
-        if self.recent_samples.back().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK_STEP) {
+        if self.recent_samples.back().is_none_or(|(at, _)| now.since(*at) >= BASELINE_INTERVAL) {
             self.recent_samples.push_back((now, sample.clone()));
         }
         let (oldest, last) =
             (self.recent_samples[0].clone(), self.last_sample.replace((now, sample.clone())));
         let [last_interval, last_minute] = [last.as_ref().unwrap_or(&oldest), &oldest]
-            .map(|(at, from)| SampleSpan { from, to: sample, length: now.since(*at) });
+            .map(|(at, from)| SampleSpan { from, to: sample, duration: now.since(*at) });
         if last.is_none() {
             let text = format!("started, version {}", sample.report.version);
             self.log_event(now, Severity::Notice, text);
         }
-        self.record_changes(now, &last_interval);
+        self.log_state_changes(now, &last_interval);
         push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&last_interval)), HISTORY_MAX);
-        let usage = self.command_rates.update(&cores, last_interval.length);
+        let usage = self.command_rates.update(&cores, last_interval.duration);
         self.digest = HealthDigest::from_span(&last_interval, &self.redis_listeners, usage);
         let report = &sample.report;
         let input = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
         for rule in rules::all_rules() {
-            self.record(now, rule, rule.apply(&input));
+            self.record(now, rule, rule.evaluate(&input));
         }
     }
 
-    fn record_changes(&mut self, now: Time, step: &SampleSpan<'_>) {
+    fn log_state_changes(&mut self, now: Time, step: &SampleSpan<'_>) {
         let (before, after) = (&step.from.report, &step.to.report);
         if after.epoch != before.epoch {
             let text = format!("adopted epoch {} of the shard map", after.epoch);
@@ -152,12 +152,12 @@ impl Monitor {
         let mut groups: Vec<_> = led.map(|members| members.group).collect();
         groups.cold_sort();
         if !groups.is_empty() {
-            let text = format!("became leader of {}", rules::short_list(&groups));
+            let text = format!("became leader of {}", rules::join_truncated(&groups));
             self.log_event(now, Severity::Notice, text);
         }
     }
 
-    /// Replaces the findings of `rule`, and records events for problems that began or ended.
+    /// Stores the current violations of a health rule, and adds those that began or ended to the event history.
     fn record(&mut self, now: Time, rule: &'static Rule, findings: Vec<Finding>) {
         let mut before = self.findings.remove(rule.name).unwrap_or_default();
         let mut after = BTreeMap::new();
@@ -167,7 +167,7 @@ impl Monitor {
             let finding = ActiveFinding { message, first_seen, sample_count: samples + 1 };
             after.entry(subject).or_insert(finding);
         }
-        let needed = samples_needed(rule);
+        let needed = samples_until_reported(rule);
         if let Some(text) = summarize(after.values().filter(|it| it.sample_count == needed)) {
             self.log_event(now, rule.severity, text);
         }
@@ -179,7 +179,7 @@ impl Monitor {
 
     fn list_problems(&self, now: Time, rule: &Rule, digest: &mut HealthDigest) {
         let open = self.findings.get(rule.name).into_iter().flatten();
-        let persistent = open.filter(|(_, it)| it.sample_count >= samples_needed(rule));
+        let persistent = open.filter(|(_, it)| it.sample_count >= samples_until_reported(rule));
         if let count @ 1.. = persistent.clone().count() {
             digest.problem_counts.insert(rule.name.to_owned(), count);
         }
@@ -190,12 +190,12 @@ impl Monitor {
     }
 
     fn log_event(&mut self, now: Time, severity: Severity, text: String) {
-        let event = Event { at_ms: now.0 / 1_000, node: self.node, severity, text };
+        let event = HealthEvent { at_ms: now.0 / 1_000, node: self.node, severity, text };
         push_bounded(&mut self.events, event, EVENTS_MAX);
     }
 }
 
-const fn samples_needed(rule: &Rule) -> u64 {
+const fn samples_until_reported(rule: &Rule) -> u64 {
     Micros::from_secs(rule.grace_s).0 / SAMPLE_INTERVAL.0 + 1
 }
 

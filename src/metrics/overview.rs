@@ -11,9 +11,9 @@ use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
 use crate::digest::{
-    Event, HealthDigest, LeaderReport, NodeStats, Problem, RatePoint, SUMMED_RATE_COUNT,
+    HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, Problem, SUMMED_RATE_COUNT,
 };
-use crate::keys::KeysReport;
+use crate::keys::KeyPlacementReport;
 use crate::monitor::{HISTORY_MAX, LISTED_ITEMS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
@@ -27,18 +27,18 @@ const HISTORY_STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
 /// The health summaries that one node has collected from the whole cluster.
 #[derive(Debug)]
 pub struct ClusterHealth {
-    /// The collecting node.
+    /// The node that collected the health summaries.
     pub node: NodeId,
     /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The collecting node's wall-clock time.
+    /// The wall-clock time on the node that collected the health summaries.
     pub wall_time: WallTime,
     /// The collecting node's shard map.
     pub map: Arc<ShardMap>,
     /// The collecting node's own health summary.
     pub own_digest: Arc<HealthDigest>,
     /// The shard master's latest response to the collecting node's state report.
-    pub plan_status: Option<Arc<PlanStatus>>,
+    pub master_response: Option<Arc<PlanStatus>>,
     /// The other nodes, each with its latest encoded health summary.
     pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
     /// Whether no request for a node's summary is still in flight.
@@ -61,16 +61,16 @@ pub struct Overview {
     abridged: Vec<String>,
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
-    keys: KeysReport,
+    keys: KeyPlacementReport,
     /// The status of automatic repair, balancing and backups; `None` before cluster version 5.
     supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,
     unserved: Option<UnservedSlots>,
     /// Cluster-wide rates at regular intervals, oldest first; `None` where no node has a sample.
-    history: Vec<(u64, Option<RatePoint>)>,
+    history: Vec<(u64, Option<HistoryPoint>)>,
     /// Recent events of all nodes, newest first.
-    events: Vec<Event>,
+    events: Vec<HealthEvent>,
 }
 
 #[derive(Debug, Serialize)]
@@ -84,7 +84,7 @@ struct NodeRow {
     away: bool,
     replaced: bool,
     load: Option<NodeStats>,
-    rates: Option<RatePoint>,
+    rates: Option<HistoryPoint>,
 }
 
 #[derive(Debug, Serialize)]
@@ -124,21 +124,25 @@ impl ClusterHealth {
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
-            keys: KeysReport::new(&self.map, self.own_digest.forecast, self.plan_status.as_deref()),
-            supervision: self.plan_status.as_ref().map(|it| {
-                let exposures = it.policy.zone_exposures(&self.map, &down);
+            keys: KeyPlacementReport::new(
+                &self.map,
+                self.own_digest.forecast,
+                self.master_response.as_deref(),
+            ),
+            supervision: self.master_response.as_ref().map(|it| {
+                let exposures = it.policy.zone_loss_impacts(&self.map, &down);
                 SupervisionReport::new(it, &exposures, self.wall_time)
             }),
             slots: self.map.ranges(),
             in_transit: migrating_slots(&parts),
             unserved: self.unserved_slots(&parts, &down),
             history: merge_rate_history(&parts, at_ms),
-            events: merge_events(&parts, self.plan_status.as_deref()),
+            events: merge_events(&parts, self.master_response.as_deref()),
         }
     }
 
     /// Merges the nodes' data sizes and command rates. They include key names, so the overview omits them.
-    pub fn usage(&self) -> KeyspaceUsage {
+    pub fn keyspace_usage(&self) -> KeyspaceUsage {
         let summaries = self.decode_summaries();
         let rows = self.group_rows(&summaries);
         let led = |node| {
@@ -212,7 +216,7 @@ impl ClusterHealth {
 
     fn node_row(&self, info: &NodeInfo, summary: Option<&NodeSummary>) -> NodeRow {
         let digest = summary.and_then(NodeSummary::live_digest);
-        let policy = self.plan_status.as_ref().map(|it| &it.policy);
+        let policy = self.master_response.as_ref().map(|it| &it.policy);
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
@@ -250,7 +254,7 @@ impl NodeSummary {
     }
 
     /// Returns the rates of the interval that contains `at_ms`. A live node's latest rates also apply to later times.
-    fn rates_at(&self, at_ms: u64) -> Option<RatePoint> {
+    fn rates_at(&self, at_ms: u64) -> Option<HistoryPoint> {
         let history = &self.digest.as_ref()?.history;
         let point = match history.partition_point(|&(end_ms, _)| end_ms < at_ms) {
             0 => None,
@@ -279,8 +283,8 @@ fn migrating_slots(summaries: &NodeSummaries) -> Vec<SlotRange> {
     ranges
 }
 
-fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<RatePoint>)> {
-    let merge = |a: RatePoint, b: RatePoint| {
+fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<HistoryPoint>)> {
+    let merge = |a: HistoryPoint, b: HistoryPoint| {
         std::array::from_fn(|i| {
             if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
         })
@@ -293,8 +297,8 @@ fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Optio
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
-fn merge_events(summaries: &NodeSummaries, plan_status: Option<&PlanStatus>) -> Vec<Event> {
-    let step = |(at_ms, text)| Event { at_ms, text, ..Event::default() };
+fn merge_events(summaries: &NodeSummaries, plan_status: Option<&PlanStatus>) -> Vec<HealthEvent> {
+    let step = |(at_ms, text)| HealthEvent { at_ms, text, ..HealthEvent::default() };
     let steps: Vec<_> =
         plan_status.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();
     let digests = summaries.values().filter_map(|summary| summary.digest.as_ref());

@@ -8,12 +8,12 @@ use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::{PlanStatus, ShardMap};
 use sunstar_reactor::{
-    CoreStatus, CoreUsage, GroupMembers, GroupStatus, Locality, needed_replicas,
+    CoreStatus, CoreUsage, GroupMembers, GroupStatus, SlotLocalityStats, needed_replicas,
 };
 use sunstar_wire::map::SlotRun;
 
-use crate::keys::KeysReport;
-use crate::requests::NativeCounts;
+use crate::keys::KeyPlacementReport;
+use crate::requests::NativeCommandStats;
 
 /// The message for a node that is no longer in the shard map.
 pub const REMOVED_MESSAGE: &str =
@@ -52,8 +52,8 @@ pub struct NodeReport {
     /// The shard map that the node follows.
     #[serde(skip)]
     pub map: Arc<ShardMap>,
-    /// Which groups hold the keys, and why.
-    pub keys: KeysReport,
+    /// Which groups own slots, and the reason for that placement.
+    pub keys: KeyPlacementReport,
     /// The shard master's latest response to this node's state report.
     #[serde(skip)]
     pub outlook: Option<Arc<PlanStatus>>,
@@ -87,7 +87,7 @@ pub struct CoreReport {
     pub client_buffers_max: usize,
     /// Bytes in the buffers of links to and from other nodes.
     pub link_buffers_bytes: usize,
-    /// Gaps of more than a second between two ticks.
+    /// The number of event-loop stalls: gaps of more than a second between two timer ticks.
     pub stalls: u64,
     /// The longest gap between two timer ticks, in milliseconds.
     pub stall_max_ms: u64,
@@ -106,7 +106,7 @@ pub struct CoreMetrics {
     /// The time that the core's thread spent waiting for a CPU.
     pub run_queue_time: Micros,
     /// How the core's commands are distributed over slots.
-    pub slot_locality: Locality,
+    pub slot_locality: SlotLocalityStats,
     /// Messages sent to other cores.
     pub messages_sent: u64,
     /// How long log writes took.
@@ -119,9 +119,9 @@ pub struct CoreMetrics {
     pub protocol_errors: u64,
     /// The core's share of the counters in the node's [`SecurityReport`].
     pub denials: SecurityReport,
-    /// Commands of native clients.
-    pub native_commands: NativeCounts,
-    /// Commands of Redis clients.
+    /// The result counts and latencies of native-protocol commands.
+    pub native_commands: NativeCommandStats,
+    /// The gateway's statistics on the commands of Redis clients.
     pub redis_commands: sunstar_resp::GatewayTotals,
     /// The gateway's counters for cross-group transactions and reads.
     pub txn_stats: sunstar_resp::CrossGroupTotals,
@@ -171,9 +171,9 @@ pub struct PeerReport {
 /// A node that is rejected because it is known with a different data directory (incarnation).
 #[derive(Debug, Serialize)]
 pub struct RejectedNode {
-    /// The refused node.
+    /// The node whose connections are rejected because its data directory has changed.
     pub node: NodeId,
-    /// The incarnation that tries to connect.
+    /// The incarnation (data directory ID) with which the rejected node tries to connect.
     pub incarnation: Incarnation,
     /// The command with which an operator can admit the node.
     pub remedy: String,
@@ -225,7 +225,7 @@ impl NodeReport {
         self.cores.iter().map(metric).sum()
     }
 
-    /// Returns the lowest cluster version among this node's replicas. Only a group's first lane has a version.
+    /// Returns the lowest cluster version among this node's replicas. Only a group's first Raft log has a version.
     pub(crate) fn cluster_version(&self) -> Option<u8> {
         self.needed_replicas().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
     }

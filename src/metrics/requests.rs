@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{
-    OperationKind, Outcome, ReplyView, Status, operation_kinds, parse_reply, peek_route,
+    OperationKind, Outcome, ReplyView, Status, operation_kinds, parse_reply, peek_id_and_group,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
@@ -19,14 +19,14 @@ const PENDING_MAX: usize = 1 << 18;
 pub struct RequestTracker {
     /// The arrival time and commands of unanswered requests, by connection and request ID.
     pending: BTreeMap<(ConnectionId, u64), (Time, FrameContent)>,
-    counts: NativeCounts,
+    counts: NativeCommandStats,
 }
 
 #[derive(Debug)]
 enum FrameContent {
     /// The kind of each operation in the frame, by its wire number.
     Operations(Vec<u8>),
-    Session(Command),
+    SessionCommand(Command),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,13 +39,13 @@ enum Command {
 /// A command's numeric result code, which applies either to its whole frame or to the command alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ResultCode {
-    Frame(u8),
-    Operation(u8),
+    FrameOutcome(u8),
+    OperationStatus(u8),
 }
 
-/// The answered commands of one core's native clients.
+/// The result counts and latencies of the native-protocol commands that one core has answered.
 #[derive(Clone, Debug, Default)]
-pub struct NativeCounts {
+pub struct NativeCommandStats {
     results: BTreeMap<(Command, ResultCode), u64>,
     /// Latency histograms of the commands whose frames were accepted.
     durations: BTreeMap<Command, Histogram>,
@@ -55,11 +55,11 @@ impl RequestTracker {
     /// Records the arrival of a client's request frame.
     pub fn record_request(&mut self, now: Time, connection: ConnectionId, frame: &Frame<'_>) {
         let content = match frame.kind {
-            FrameKind::OpenSession => Ok(FrameContent::Session(Command::OpenSession)),
-            FrameKind::CloseSession => Ok(FrameContent::Session(Command::CloseSession)),
+            FrameKind::OpenSession => Ok(FrameContent::SessionCommand(Command::OpenSession)),
+            FrameKind::CloseSession => Ok(FrameContent::SessionCommand(Command::CloseSession)),
             _ => operation_kinds(frame).map(FrameContent::Operations),
         };
-        if let (Ok(content), Ok((request, _))) = (content, peek_route(frame))
+        if let (Ok(content), Ok((request, _))) = (content, peek_id_and_group(frame))
             && self.pending.len() < PENDING_MAX
         {
             self.pending.insert((connection, request), (now, content));
@@ -71,7 +71,7 @@ impl RequestTracker {
         let mut notices = 0;
         for reply in trusted_frames(frames).filter_map(|frame| parse_reply(&frame).ok()) {
             if let Some((since, content)) = self.pending.remove(&(connection, reply.head.request)) {
-                self.counts.add(&content, &reply, now.since(since));
+                self.counts.record_reply(&content, &reply, now.since(since));
             } else if (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded) {
                 notices += 1;
             }
@@ -85,12 +85,12 @@ impl RequestTracker {
     }
 
     /// Returns the statistics of all requests answered so far.
-    pub const fn counts(&self) -> &NativeCounts {
+    pub const fn counts(&self) -> &NativeCommandStats {
         &self.counts
     }
 }
 
-impl NativeCounts {
+impl NativeCommandStats {
     /// Iterates over `(command, outcome, count)` triples.
     pub(crate) fn outcomes(&self) -> impl Iterator<Item = (String, String, u64)> {
         self.results.iter().map(|(&(command, code), &count)| (command.name(), code.name(), count))
@@ -100,10 +100,10 @@ impl NativeCounts {
         self.durations.iter().map(|(command, durations)| (command.name(), durations))
     }
 
-    fn add(&mut self, content: &FrameContent, reply: &ReplyView<'_>, took: Micros) {
+    fn record_reply(&mut self, content: &FrameContent, reply: &ReplyView<'_>, took: Micros) {
         let outcome = reply.head.outcome;
         let kinds = match content {
-            FrameContent::Session(command) => {
+            FrameContent::SessionCommand(command) => {
                 return self.add_frame_outcome(*command, outcome, 1, took);
             }
             FrameContent::Operations(kinds) => kinds,
@@ -130,7 +130,8 @@ impl NativeCounts {
 
     /// Records `count` commands that have no individual status, using the `outcome` of their whole frame.
     fn add_frame_outcome(&mut self, command: Command, outcome: Outcome, count: u64, took: Micros) {
-        *self.results.entry((command, ResultCode::Frame(outcome.number()))).or_default() += count;
+        *self.results.entry((command, ResultCode::FrameOutcome(outcome.number()))).or_default() +=
+            count;
         if outcome == Outcome::Ok {
             self.durations.entry(command).or_default().record(took, count);
         }
@@ -138,7 +139,7 @@ impl NativeCounts {
 
     fn add_statuses(&mut self, (kind, status): (u8, u8), count: u64, elapsed: Micros) {
         let command = Command::Operation(kind);
-        *self.results.entry((command, ResultCode::Operation(status))).or_default() += count;
+        *self.results.entry((command, ResultCode::OperationStatus(status))).or_default() += count;
         self.durations.entry(command).or_default().record(elapsed, count);
     }
 }
@@ -155,8 +156,8 @@ impl Command {
 impl ResultCode {
     fn name(self) -> String {
         match self {
-            Self::Frame(outcome) => variant_label(Outcome::from_number(outcome)),
-            Self::Operation(status) => variant_label(Status::from_number(status)),
+            Self::FrameOutcome(outcome) => variant_label(Outcome::from_number(outcome)),
+            Self::OperationStatus(status) => variant_label(Status::from_number(status)),
         }
     }
 }

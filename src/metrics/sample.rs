@@ -68,7 +68,7 @@ impl Sample {
 pub(crate) struct SampleSpan<'a> {
     pub from: &'a Sample,
     pub to: &'a Sample,
-    pub length: Micros,
+    pub duration: Micros,
 }
 
 impl SampleSpan<'_> {
@@ -83,11 +83,12 @@ impl SampleSpan<'_> {
 
     /// Converts `count` to a rate over this interval, rounding up so that a single error is visible.
     pub(crate) fn per_second(&self, count: u64) -> u64 {
-        count.saturating_mul(1_000_000).div_ceil(self.length.0.max(1))
+        count.saturating_mul(1_000_000).div_ceil(self.duration.0.max(1))
     }
 
     pub(crate) fn busy_percent(&self, core: &CoreReport) -> u64 {
-        (self.core_increase(core, |it| it.meters.busy_time.0) * 100 / self.length.0.max(1)).min(100)
+        (self.core_increase(core, |it| it.meters.busy_time.0) * 100 / self.duration.0.max(1))
+            .min(100)
     }
 
     pub(crate) fn command_durations(&self) -> Histogram {

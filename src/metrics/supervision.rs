@@ -10,7 +10,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::digest::HealthDigest;
 use crate::report::NodeReport;
-use crate::rules::short_list;
+use crate::rules::join_truncated;
 use crate::usage::GroupSlotUsage;
 
 /// The status of automatic repair, balancing and backups, for the status page and `ctl`.
@@ -18,7 +18,7 @@ use crate::usage::GroupSlotUsage;
 pub struct SupervisionReport {
     /// A description of the placement policy.
     pub policy: String,
-    /// The next automatic action and the conditions being awaited, one sentence each.
+    /// The shard master's next automatic action and the conditions that it is waiting for, one sentence each.
     pub plan: Vec<String>,
     /// For each zone, a sentence that names the groups that would be unavailable if the zone failed.
     pub zones: Vec<String>,
@@ -58,10 +58,10 @@ fn policy_text(policy: &Policy) -> String {
     let zone = &policy.leader_zone;
     parts.extend((!zone.is_empty()).then(|| format!("leaders in zone {zone}")));
     let away: Vec<&NodeId> = policy.away.iter().collect();
-    parts.extend((!away.is_empty()).then(|| format!("away: {}", short_list(&away))));
+    parts.extend((!away.is_empty()).then(|| format!("away: {}", join_truncated(&away))));
     for (groups, label) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
         let groups: Vec<&GroupId> = groups.iter().collect();
-        parts.extend((!groups.is_empty()).then(|| format!("{label}: {}", short_list(&groups))));
+        parts.extend((!groups.is_empty()).then(|| format!("{label}: {}", join_truncated(&groups))));
     }
     parts.join("; ")
 }
@@ -72,10 +72,11 @@ pub fn zone_loss_text(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImp
     let share = (slots * 100).div_ceil(SLOT_COUNT.into());
     let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
     parts.extend(
-        (!groups.is_empty()).then(|| format!("{} with {share}% of the slots", short_list(&groups))),
+        (!groups.is_empty())
+            .then(|| format!("{} with {share}% of the slots", join_truncated(&groups))),
     );
     let stopped = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", and ") };
-    format!("the loss of zone {zone} ({}) would stop {stopped}", short_list(nodes))
+    format!("the loss of zone {zone} ({}) would stop {stopped}", join_truncated(nodes))
 }
 
 fn backups_text(status: &BackupStatus, now: WallTime) -> String {
@@ -138,7 +139,7 @@ pub(crate) fn node_state(report: &NodeReport, digest: &HealthDigest) -> NodeStat
     }
 }
 
-/// Returns how a led group's members differ from the shard map, or from their nodes' current incarnations.
+/// Returns how a group's members, as its leader sees them, differ from the shard map or have outdated data directory IDs.
 fn membership_mismatch(report: &NodeReport, members: &GroupMembers) -> Option<MemberMismatch> {
     let GroupMembers { group, voters, learners, incarnations, .. } = members;
     let has_another =

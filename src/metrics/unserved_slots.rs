@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 use sunstar_placement::{GroupInfo, ShardMap};
 
 use crate::digest::HealthDigest;
-use crate::rules::short_list;
+use crate::rules::join_truncated;
 
 /// The slots that are currently unavailable, from one node's point of view.
 #[derive(Debug, Serialize)]
@@ -59,7 +59,7 @@ impl UnservedSlots {
         };
         let text = format!(
             "{slots} of {SLOT_COUNT} slots with {keys_text} are not served ({})",
-            short_list(&groups)
+            join_truncated(&groups)
         );
         (slots > 0).then_some(Self { groups, slots, keys, uncounted, text })
     }

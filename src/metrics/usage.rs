@@ -68,7 +68,7 @@ pub(crate) struct CommandRates {
 }
 
 impl CommandRates {
-    /// Updates the averages with all cores' counts for an interval of `length`, and returns the usage.
+    /// Adds all cores' command counts over `length` to the moving averages, and returns the data sizes and rates.
     pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> KeyspaceUsage {
         let share =
             |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / MOVING_AVERAGE_SPAN;

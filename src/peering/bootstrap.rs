@@ -60,7 +60,7 @@ pub enum InitialState {
 /// A node's settings for founding its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundingConfig {
-    /// The cluster's name and first nodes.
+    /// The hash of the cluster's name and initial nodes.
     pub founders: Founders,
     /// The number of groups that the operator has asked for, if any.
     pub groups: Option<u32>,
@@ -109,7 +109,7 @@ pub struct Bootstrap {
     node: NodeId,
     founding_config: FoundingConfig,
     lanes: InitialLaneCounts,
-    /// The first node of the list, which alone founds the cluster.
+    /// The first of the initial nodes, which is the only one that may create the cluster.
     founder: NodeId,
     /// The other initial nodes, and the nodes that have connected. Nodes of different clusters may have the same ID.
     contacts: Vec<ContactedPeer>,
@@ -119,9 +119,10 @@ pub struct Bootstrap {
     /// a first start, even if that peer goes down.
     removed_by: Option<(NodeId, ClusterId)>,
     /// The remaining time to wait for former peers to connect.
-    listen_time_left: Micros,
+    peer_wait_remaining: Micros,
     ticked_at: Time,
-    /// The last tick of the wait for former peers. Inquiries back off only afterwards, so a founder has fresh answers.
+    /// The last tick spent waiting for peers of an existing cluster to connect. Queries to peers back off only
+    /// afterwards, so that the decision to create a cluster uses fresh answers.
     last_wait_tick_at: Time,
 }
 
@@ -141,9 +142,9 @@ enum InquiryResult {
     Unusable(String),
     /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
     Member(ClusterId, Option<Vec<u8>>),
-    /// This cluster has removed the inquirer.
+    /// The peer's cluster, which has this ID, has removed this node.
     Removed(ClusterId),
-    /// This cluster still waits for the inquirer's first start.
+    /// The peer's cluster lists this node as an initial node, and is still waiting for it to start for the first time.
     AwaitsFirstStart(ClusterId),
     /// The cluster is running, but the peer cannot tell whether this node was a member before.
     MembershipUnknown,
@@ -172,7 +173,7 @@ impl Bootstrap {
         // Wait for one full retry cycle of a peer's failure detector: its connection timeout plus its longest backoff.
         let between_calls =
             silence_max(election_timeout).0 + RECONNECT_DELAY_MAX.0 + TICK_DURATION_MAX.0;
-        let listen_time_left =
+        let peer_wait_remaining =
             Micros(if founding_config.state == InitialState::New { 0 } else { between_calls });
         Self {
             node,
@@ -182,7 +183,7 @@ impl Bootstrap {
             contacts,
             last_inbound_peer: None,
             removed_by: None,
-            listen_time_left,
+            peer_wait_remaining,
             ticked_at: now,
             last_wait_tick_at: now,
         }
@@ -192,10 +193,10 @@ impl Bootstrap {
     pub fn tick(&mut self, now: Time) -> Vec<(String, PeerHello)> {
         let listened =
             now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_DURATION_MAX);
-        if self.listen_time_left.0 > 0 {
+        if self.peer_wait_remaining.0 > 0 {
             self.last_wait_tick_at = now;
         }
-        self.listen_time_left = Micros(self.listen_time_left.0.saturating_sub(listened.0));
+        self.peer_wait_remaining = Micros(self.peer_wait_remaining.0.saturating_sub(listened.0));
         let mut inquiries = Vec::new();
         for contact in &mut self.contacts {
             if contact.next_inquiry_at.take_if(|due| *due <= now).is_some() {
@@ -264,11 +265,11 @@ impl Bootstrap {
         if self.contacts.iter().any(|contact| contact.answer.is_none()) {
             return Ok(None);
         }
-        let has_listened = self.listen_time_left.0 == 0;
+        let has_listened = self.peer_wait_remaining.0 == 0;
         match self.best_confirmed_clusters()[..] {
             [] => {}
-            // Unless an initial node confirms the claim, keep waiting: a stray node may have connected before the
-            // former peers.
+            // Unless an initial node confirms this node's membership, keep waiting: an unrelated cluster's node may
+            // have connected before the former peers did.
             [(node, cluster)] if has_listened || self.confirming_node_count(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
@@ -358,7 +359,7 @@ impl Bootstrap {
         self.contacts.iter().filter_map(|contact| Some((contact.node, contact.answer.as_ref()?)))
     }
 
-    /// The nodes that know this one as a member, each with its cluster.
+    /// Returns the peers that report this node as a member of their cluster, each with that cluster's ID.
     fn membership_claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
             InquiryResult::Member(cluster, _) => Some((node, *cluster)),
@@ -388,12 +389,12 @@ impl Bootstrap {
     fn parameters_of(&self, cluster: ClusterId) -> Option<FoundingParameters> {
         let lanes = self.lanes.lanes_of(cluster)?;
         let founders = self.lanes.founders(lanes)?;
-        Some(FoundingParameters { founders, groups: founders.groups_of(cluster)?, lanes })
+        Some(FoundingParameters { founders, groups: founders.initial_group_count(cluster)?, lanes })
     }
 
     fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), SettingMismatch> {
         let began = self.parameters_of(cluster).expect("other answers are useless");
-        let lanes = ("--lanes", self.lanes.requested.map(u32::from), began.lanes.into());
+        let lanes = ("--lanes", self.lanes.requested_lanes.map(u32::from), began.lanes.into());
         for (flag, asked, theirs) in
             [lanes, ("--groups", self.founding_config.groups, began.groups)]
         {
@@ -420,7 +421,8 @@ impl Bootstrap {
             return InquiryResult::Unusable(format!("{} answers at its address", reply.node));
         }
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
-        // Releases before 0.1.4 never send a map. They have no random cluster ID, and set neither of these flags.
+        // A reply without a shard map may come from a release before 0.1.4, which never sends one. Such a release has
+        // no random cluster ID, and sets neither `has_met` nor `came_later`.
         let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => {

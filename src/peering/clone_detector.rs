@@ -10,7 +10,7 @@ use sunstar_base::collections::VecMap;
 /// was given up alternate a few times too.
 const ALTERNATIONS_MIN: u64 = 40;
 
-/// The number of ping alternations between two warnings: about a minute's worth.
+/// How often a node's pings switch between two connections before the duplicate-node warning repeats: about 1 min.
 const ALTERNATIONS_PER_WARNING: u64 = 600;
 
 /// The connections on which each node has pinged. `S` names a socket.
@@ -19,11 +19,11 @@ pub(crate) struct CloneDetector<S>(VecMap<NodeId, PingHistory<S>>);
 
 #[derive(Debug)]
 struct PingHistory<S> {
-    latest: S,
-    /// The connection that was used before `latest`.
-    previous: S,
-    /// How often a ping has returned to `previous`, since a third connection was used.
-    alternations: u64,
+    latest_socket: S,
+    /// The connection on which the node's pings arrived before `latest_socket`.
+    previous_socket: S,
+    /// How often the node's pings have switched back and forth between the same two connections.
+    socket_switches: u64,
 }
 
 impl<S: Copy + Eq> CloneDetector<S> {
@@ -33,14 +33,20 @@ impl<S: Copy + Eq> CloneDetector<S> {
 
     /// Records a ping. Returns whether to warn that two processes are running as `node`.
     pub(crate) fn record_ping(&mut self, node: NodeId, socket: S) -> bool {
-        let first = PingHistory { latest: socket, previous: socket, alternations: 0 };
+        let first =
+            PingHistory { latest_socket: socket, previous_socket: socket, socket_switches: 0 };
         let pings = self.0.entry(node).or_insert(first);
-        if socket == pings.latest {
+        if socket == pings.latest_socket {
             return false;
         }
-        let alternations = if socket == pings.previous { pings.alternations + 1 } else { 0 };
-        *pings = PingHistory { latest: socket, previous: pings.latest, alternations };
-        alternations % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
+        let socket_switches =
+            if socket == pings.previous_socket { pings.socket_switches + 1 } else { 0 };
+        *pings = PingHistory {
+            latest_socket: socket,
+            previous_socket: pings.latest_socket,
+            socket_switches,
+        };
+        socket_switches % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
     }
 
     /// Forgets a node's pings, because one of its connections has closed and the socket's ID may be reused.

@@ -18,7 +18,7 @@ impl<S> Default for Deadlines<S> {
 
 impl<S> Deadlines<S> {
     /// Starts the handshake timeout for `socket`.
-    pub fn begin(&mut self, now: Time, socket: S) {
+    pub fn start_handshake(&mut self, now: Time, socket: S) {
         self.0.push_back((now + HANDSHAKE_TIMEOUT, socket));
     }
 

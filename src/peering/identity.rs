@@ -19,7 +19,7 @@ impl Founders {
         let add = |hash: Fnv, (id, address): (NodeId, &str)| {
             hash.add_field(&id.0.to_le_bytes()).add_field(address.as_bytes())
         };
-        Self(nodes.into_iter().fold(Fnv::EMPTY.add_field(name.as_bytes()), add))
+        Self(nodes.into_iter().fold(Fnv::OFFSET_BASIS.add_field(name.as_bytes()), add))
     }
 
     /// The identity of a new cluster. Never zero, which means "any" in handshakes.
@@ -36,16 +36,16 @@ impl Founders {
     }
 
     /// Returns the initial number of groups of `cluster`, if its ID matches this cluster name and these initial nodes.
-    pub fn groups_of(self, cluster: ClusterId) -> Option<u32> {
+    pub fn initial_group_count(self, cluster: ClusterId) -> Option<u32> {
         let random = u32::try_from(cluster.0 >> 32).expect("half of the bits");
         (1..=u32::from(SLOT_COUNT)).find(|&groups| {
             self.random_id(groups, random) == cluster || self.derived_id(groups) == cluster
         })
     }
 
-    /// Whether `cluster` has these founders and a random identity.
+    /// Whether the ID `cluster` matches this name and these initial nodes, but is random rather than derived from them.
     pub(crate) fn has_random_id(self, cluster: ClusterId) -> bool {
-        self.groups_of(cluster).is_some_and(|groups| self.derived_id(groups) != cluster)
+        self.initial_group_count(cluster).is_some_and(|groups| self.derived_id(groups) != cluster)
     }
 }
 
@@ -56,7 +56,7 @@ impl Founders {
 struct Fnv(u64);
 
 impl Fnv {
-    const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
+    const OFFSET_BASIS: Self = Self(0xcbf2_9ce4_8422_2325);
 
     /// Hashes a field with its length as a prefix, so that field boundaries are unambiguous.
     fn add_field(self, field: &[u8]) -> Self {
@@ -94,8 +94,8 @@ mod tests {
                 [ours.derived_id(groups), ours.random_id(groups, 0), ours.random_id(groups, 2)];
             assert!(one != another && ours.has_random_id(one) && !ours.has_random_id(derived));
             for cluster in [derived, one, another] {
-                assert_eq!(ours.groups_of(cluster), Some(groups));
-                assert_eq!(others.map(|other| other.groups_of(cluster)), [None; 3]);
+                assert_eq!(ours.initial_group_count(cluster), Some(groups));
+                assert_eq!(others.map(|other| other.initial_group_count(cluster)), [None; 3]);
             }
         }
     }

@@ -26,7 +26,7 @@ pub struct Incarnations {
     recent_refusals: VecMap<(NodeId, Incarnation), Time>,
 }
 
-/// The accepted incarnation of a node, with its generation.
+/// A node's accepted incarnation (data directory ID), with a generation number that orders disk replacements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IncarnationRecord {
     /// The ID of the node's data directory.
@@ -45,9 +45,9 @@ pub struct IncarnationRecord {
 pub struct IncarnationMismatch {
     /// The rejected node.
     pub node: NodeId,
-    /// The accepted incarnation.
+    /// The incarnation (data directory ID) that is on record for the node.
     pub known: Incarnation,
-    /// The incarnation that the node presented.
+    /// The incarnation (data directory ID) that the node sent in its handshake.
     pub claimed: Incarnation,
 }
 
@@ -93,7 +93,7 @@ impl Incarnations {
         self.known.is_empty()
     }
 
-    /// Whether no earlier incarnation of `node` is known.
+    /// Whether `node` still has its first known incarnation (data directory ID), with no replacement on record.
     pub fn is_first(&self, node: NodeId) -> bool {
         self.known(node).is_none_or(|known| known.generation == 0)
     }
@@ -105,7 +105,7 @@ impl Incarnations {
     }
 
     /// Returns the record to store for admitting `incarnation` at Unix time `second`; `None` if it is already admitted.
-    pub fn replacement(
+    pub fn replacement_record(
         &self,
         second: u64,
         node: NodeId,
@@ -122,7 +122,7 @@ impl Incarnations {
     /// Returns the record to store for a replacement that a peer reports, and whether it changes the accepted
     /// incarnation or its status as the first. `None` if the report is not newer. Equal generations are ordered by
     /// incarnation, so all nodes agree.
-    pub fn check(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
+    pub fn check_replacement(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
         let sort_key = |known: IncarnationRecord| (known.generation, known.incarnation);
         let known = self.known(reported.node);
         let newer =
@@ -140,7 +140,7 @@ impl Incarnations {
         self.recent_refusals.remove(&(node, known.incarnation));
     }
 
-    /// Returns all replacements, for announcing them to other nodes.
+    /// Returns every node whose data directory was replaced, with its new incarnation, for announcing to other nodes.
     pub fn replacements(&self) -> Vec<Replaced> {
         let replaced = self.known.iter().filter(|(_, known)| known.generation > 0);
         let replacements = replaced.map(|(&node, known)| {
@@ -204,12 +204,12 @@ mod tests {
         incarnations.accept(N2, first.expect("to be noted"));
         assert_eq!(incarnations.admit(Time(0), N2, a), Ok(None));
         assert!(incarnations.admit(Time(0), N2, b).is_err() && incarnations.is_first(N2));
-        let known = incarnations.replacement(9, N2, b).expect("another one counts");
+        let known = incarnations.replacement_record(9, N2, b).expect("another one counts");
         incarnations.accept(N2, known);
         assert!(incarnations.admit(Time(0), N2, a).is_err() && !incarnations.is_first(N2));
-        assert_eq!(incarnations.replacement(10, N2, b), None);
+        assert_eq!(incarnations.replacement_record(10, N2, b), None);
         let reported = Replaced { node: N2, incarnation: b, generation: 9 };
-        assert_eq!(incarnations.check(&reported), None);
+        assert_eq!(incarnations.check_replacement(&reported), None);
         assert_eq!(incarnations.replacements(), [reported]);
     }
 }

@@ -9,39 +9,42 @@ use sunstar_placement::DEFAULT_REPLICAS;
 
 use crate::identity::Founders;
 
-/// The possible numbers of lanes in a cluster's first map.
+/// The possible numbers of Raft logs (lanes) per group in a cluster's initial shard map.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct InitialLaneCounts {
     /// The number of lanes that the operator has asked for, if any.
-    pub requested: Option<u16>,
+    pub requested_lanes: Option<u16>,
     /// The hash of the founding settings for each possible lane count, from one up to the number of replicas.
-    founders: Vec<Founders>,
+    founder_hashes: Vec<Founders>,
 }
 
 impl InitialLaneCounts {
-    /// Computes the candidates for a cluster with this name and these initial nodes, as passed to [`Founders::new`].
-    pub fn new(name: &str, nodes: &[(NodeId, &str)], requested: Option<u16>) -> Self {
+    /// Hashes the cluster's name and initial nodes with [`Founders::new`], once for each possible number of lanes.
+    pub fn new(name: &str, nodes: &[(NodeId, &str)], requested_lanes: Option<u16>) -> Self {
         // The lane count is hashed as a node with the unused ID 0. One lane adds nothing, so older cluster IDs stay valid.
         let founders_for = |lanes: usize| {
             let count = lanes.to_string();
             let entry = (lanes > 1).then_some((NodeId(0), count.as_str()));
             Founders::new(name, &nodes.iter().copied().chain(entry).collect::<Vec<_>>())
         };
-        let founders = (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect();
-        Self { requested, founders }
+        let founder_hashes = (1..=nodes.len().min(DEFAULT_REPLICAS)).map(founders_for).collect();
+        Self { requested_lanes, founder_hashes }
     }
 
     /// Returns the hash of the founding settings for `lanes` lanes; `None` if groups have too few members for that.
     pub fn founders(&self, lanes: u16) -> Option<Founders> {
-        self.founders.get(usize::from(lanes).checked_sub(1)?).copied()
+        self.founder_hashes.get(usize::from(lanes).checked_sub(1)?).copied()
     }
 
     /// Returns the initial lanes (Raft logs) per group of `cluster`, if its ID matches this name and these initial nodes.
     pub fn lanes_of(&self, cluster: ClusterId) -> Option<u16> {
-        let fits =
-            |founders: &Founders| cluster != ClusterId(0) && founders.groups_of(cluster).is_some();
-        (1..).zip(&self.founders).find_map(|(lanes, founders)| fits(founders).then_some(lanes))
+        let fits = |founders: &Founders| {
+            cluster != ClusterId(0) && founders.initial_group_count(cluster).is_some()
+        };
+        (1..)
+            .zip(&self.founder_hashes)
+            .find_map(|(lanes, founders)| fits(founders).then_some(lanes))
     }
 }
 

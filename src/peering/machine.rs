@@ -22,7 +22,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
 
 use self::digests::{PONG_BODY_MAX, StatusDigests};
-use self::dormancy::Dormancy;
+use self::dormancy::OnDemandMonitoring;
 use self::links::Link;
 use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
@@ -64,11 +64,11 @@ pub struct PeerNode {
     /// Whether the node was reached and has not been declared down since.
     pub up: bool,
     /// Whether the node is not monitored, and only presumed to be still up.
-    pub dormant: bool,
+    pub is_unmonitored: bool,
     /// When the node last came up.
     pub up_at: Time,
     /// When the node last went down, or was added to the map.
-    pub lost_at: Time,
+    pub down_since: Time,
     /// The node's incarnation; zero until the node is first reached.
     pub incarnation: Incarnation,
     /// The node's number of cores.
@@ -78,7 +78,7 @@ pub struct PeerNode {
     /// The addresses of the node's Redis listeners that serve every key without redirects.
     pub plain_address: Option<String>,
     /// On core 0: the offset of the node's clock, once the node has replied to a ping.
-    pub clock: Option<ClockOffset>,
+    pub clock_offset: Option<ClockOffset>,
     /// On core 0: the round-trip time of the node's last ping.
     pub round_trip: Option<Micros>,
     /// The number of times that the node went down.
@@ -95,30 +95,30 @@ pub struct Peering<S> {
     /// The other nodes of the map.
     nodes: BTreeMap<NodeId, PeerNode>,
     /// The role of every open connection with another node.
-    roles: VecMap<S, Role>,
-    deadlines: Deadlines<S>,
+    socket_roles: VecMap<S, SocketRole>,
+    handshake_deadlines: Deadlines<S>,
     /// Outgoing links, made when first needed.
     links: VecMap<PeerCore, Link<S>>,
     /// On core 0: a failure detector for each monitored node.
     detectors: VecMap<NodeId, Detector<S>>,
-    dormancy: Dormancy,
+    on_demand_monitoring: OnDemandMonitoring,
     /// When unused links are closed next.
-    sweep_at: Time,
+    link_sweep_at: Time,
     /// On core 0: the status summaries exchanged with other nodes.
     digests: StatusDigests,
     /// On core 0: the accepted incarnation of each node.
-    registry: IncarnationStore,
+    incarnation_store: IncarnationStore,
     /// On core 0: whether a conflicting cluster with the same founding settings was found. No node is admitted after that.
     has_rival_cluster: bool,
     /// On core 0: the nodes of other clusters that were already logged, and are no reason to stop.
     foreign_nodes: Vec<(ClusterId, NodeId)>,
     /// On core 0: detects two processes that run as the same node.
-    clones: CloneDetector<S>,
+    clone_detector: CloneDetector<S>,
     outputs: VecDeque<Output<S>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
+enum SocketRole {
     /// An accepted connection whose handshake has not arrived yet.
     Greeting,
     LinkIn(PeerCore),
@@ -128,7 +128,7 @@ enum Role {
     Answered(DialPurpose),
 }
 
-impl Role {
+impl SocketRole {
     fn is_link_to(self, node: NodeId) -> bool {
         matches!(self.purpose(), Some(DialPurpose::Link(peer)) if peer.node == node)
     }
@@ -161,17 +161,17 @@ impl<S: Copy + Ord> Peering<S> {
             settings,
             map: map.clone(),
             nodes: BTreeMap::new(),
-            roles: VecMap::new(),
-            deadlines: Deadlines::default(),
+            socket_roles: VecMap::new(),
+            handshake_deadlines: Deadlines::default(),
             links: VecMap::new(),
             detectors: VecMap::new(),
-            dormancy: Dormancy::default(),
-            sweep_at: now,
+            on_demand_monitoring: OnDemandMonitoring::default(),
+            link_sweep_at: now,
             digests: StatusDigests::default(),
-            registry: IncarnationStore::new(incarnations),
+            incarnation_store: IncarnationStore::new(incarnations),
             has_rival_cluster: false,
             foreign_nodes: Vec::new(),
-            clones: CloneDetector::new(),
+            clone_detector: CloneDetector::new(),
             outputs: VecDeque::new(),
         };
         peering.adopt_map(now, map);
@@ -185,8 +185,11 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Runs the timeouts and the failure detector. Call this at least every 100 ms.
     pub fn tick(&mut self, now: Time) {
-        while let Some(socket) = self.deadlines.pop_due(now) {
-            if matches!(self.roles.get(&socket), Some(Role::Greeting | Role::Calling(_))) {
+        while let Some(socket) = self.handshake_deadlines.pop_due(now) {
+            if matches!(
+                self.socket_roles.get(&socket),
+                Some(SocketRole::Greeting | SocketRole::Calling(_))
+            ) {
                 self.close(now, socket, Ending::HandshakeTimeout);
             }
         }
@@ -197,8 +200,8 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Registers a connection that core 0 has accepted on the peer port.
     pub fn handle_accept(&mut self, now: Time, socket: S) {
-        self.roles.insert(socket, Role::Greeting);
-        self.deadlines.begin(now, socket);
+        self.socket_roles.insert(socket, SocketRole::Greeting);
+        self.handshake_deadlines.start_handshake(now, socket);
     }
 
     /// Handles a frame on a socket that is not an inbound link. Returns the link if the frame's handshake opened one.
@@ -209,21 +212,25 @@ impl<S: Copy + Ord> Peering<S> {
         frame: &Frame<'_>,
         store: &mut dyn Storage,
     ) -> Option<InboundLink> {
-        let taken = match *self.roles.get(&socket)? {
+        let taken = match *self.socket_roles.get(&socket)? {
             _ if self.has_rival_cluster => Err(Ending::Superseded),
-            Role::Greeting => match self.handle_peer_hello(now, socket, frame, store) {
+            SocketRole::Greeting => match self.handle_peer_hello(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
-            Role::Calling(DialPurpose::Link(peer)) => {
+            SocketRole::Calling(DialPurpose::Link(peer)) => {
                 self.finish_link_handshake(socket, peer, frame)
             }
-            Role::Calling(DialPurpose::Detector(node)) => {
+            SocketRole::Calling(DialPurpose::Detector(node)) => {
                 self.finish_detector_handshake(now, socket, node, frame, store)
             }
-            Role::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
-            Role::Answered(DialPurpose::Detector(node)) => self.handle_pong(now, wall, node, frame),
-            Role::Answered(DialPurpose::Link(_)) | Role::LinkIn(_) => Err(Ending::UnexpectedFrame),
+            SocketRole::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
+            SocketRole::Answered(DialPurpose::Detector(node)) => {
+                self.handle_pong(now, wall, node, frame)
+            }
+            SocketRole::Answered(DialPurpose::Link(_)) | SocketRole::LinkIn(_) => {
+                Err(Ending::UnexpectedFrame)
+            }
         };
         if let Err(ending) = taken {
             self.close(now, socket, ending);
@@ -233,9 +240,11 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Handles a closed connection. Unknown sockets are ignored.
     pub fn handle_close(&mut self, now: Time, socket: S) {
-        match self.roles.remove(&socket) {
-            Some(Role::Calling(dial) | Role::Answered(dial)) => self.outgoing_closed(now, dial),
-            Some(Role::DetectorIn(node)) => self.clones.forget(node),
+        match self.socket_roles.remove(&socket) {
+            Some(SocketRole::Calling(dial) | SocketRole::Answered(dial)) => {
+                self.outgoing_closed(now, dial);
+            }
+            Some(SocketRole::DetectorIn(node)) => self.clone_detector.forget(node),
             _ => {}
         }
     }
@@ -250,16 +259,16 @@ impl<S: Copy + Ord> Peering<S> {
             self.forget_node(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
-            let unreached = || PeerNode { lost_at: now, ..PeerNode::default() };
+            let unreached = || PeerNode { down_since: now, ..PeerNode::default() };
             let peer = self.nodes.entry(node.id).or_insert_with(unreached);
-            if self.settings.core == CoreId(0) && !peer.dormant {
+            if self.settings.core == CoreId(0) && !peer.is_unmonitored {
                 self.detectors.entry(node.id).or_default();
             }
         }
         self.map = map;
     }
 
-    /// The map that this core follows.
+    /// Returns this core's current shard map.
     pub const fn map(&self) -> &Rc<ShardMap> {
         &self.map
     }
@@ -269,38 +278,39 @@ impl<S: Copy + Ord> Peering<S> {
         &self.nodes
     }
 
-    /// On core 0: which incarnations are accepted and refused.
+    /// On core 0: returns the accepted and the refused incarnations (data directory IDs) of other nodes.
     pub const fn incarnations(&self) -> &Incarnations {
-        self.registry.incarnations()
+        self.incarnation_store.incarnations()
     }
 
     /// Returns the longest frame body that [`Self::on_frame`] accepts on `socket`.
     pub fn body_max(&self, socket: S) -> usize {
-        match self.roles.get(&socket) {
+        match self.socket_roles.get(&socket) {
             // A handshake rejection may carry a whole shard map.
-            Some(Role::Calling(_)) => PEER_FRAME_BODY_MAX,
-            Some(Role::DetectorIn(_)) => PING_BODY_MAX,
-            Some(Role::Answered(DialPurpose::Detector(_))) => PONG_BODY_MAX,
+            Some(SocketRole::Calling(_)) => PEER_FRAME_BODY_MAX,
+            Some(SocketRole::DetectorIn(_)) => PING_BODY_MAX,
+            Some(SocketRole::Answered(DialPurpose::Detector(_))) => PONG_BODY_MAX,
             _ => HANDSHAKE_BODY_MAX,
         }
     }
 
     /// Whether `socket` is an accepted connection whose handshake has not arrived yet.
     pub fn awaits_handshake(&self, socket: S) -> bool {
-        self.roles.get(&socket) == Some(&Role::Greeting)
+        self.socket_roles.get(&socket) == Some(&SocketRole::Greeting)
     }
 
     /// Whether `socket` is an outgoing connection whose handshake has completed.
     pub fn is_connected(&self, socket: S) -> bool {
-        matches!(self.roles.get(&socket), Some(Role::Answered(_)))
+        matches!(self.socket_roles.get(&socket), Some(SocketRole::Answered(_)))
     }
 
     fn forget_node(&mut self, now: Time, node: NodeId) {
         self.detectors.remove(&node);
         self.digests.forget(node);
         self.links.retain(|peer, _| peer.node != node);
-        let other_end =
-            |role: Role| role.inbound_node().or(role.purpose().map(|dial| dial.target().node));
+        let other_end = |role: SocketRole| {
+            role.inbound_node().or(role.purpose().map(|dial| dial.target().node))
+        };
         self.close_all(now, |role| other_end(role) == Some(node), || Ending::NodeRemoved);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
@@ -315,14 +325,19 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     fn close(&mut self, now: Time, socket: S, ending: Ending) {
-        if self.roles.contains_key(&socket) {
+        if self.socket_roles.contains_key(&socket) {
             self.outputs.push_back(Output::Close(socket, ending));
             self.handle_close(now, socket);
         }
     }
 
-    fn close_all(&mut self, now: Time, wanted: impl Fn(Role) -> bool, ending: fn() -> Ending) {
-        let sockets = self.roles.iter().filter(|(_, role)| wanted(**role));
+    fn close_all(
+        &mut self,
+        now: Time,
+        wanted: impl Fn(SocketRole) -> bool,
+        ending: fn() -> Ending,
+    ) {
+        let sockets = self.socket_roles.iter().filter(|(_, role)| wanted(**role));
         for socket in sockets.map(|(&socket, _)| socket).collect::<Vec<_>>() {
             self.close(now, socket, ending());
         }

@@ -30,11 +30,12 @@ pub enum Output<S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RivalCluster {
-    /// The other cluster.
+    /// The ID of the conflicting cluster.
     pub cluster: ClusterId,
     /// The other cluster's node that connected or replied.
-    pub caller: NodeId,
-    /// Whether this node cannot have acknowledged any write, because its groups have other founders and it has met none.
+    pub peer: NodeId,
+    /// Whether this node cannot have acknowledged any write: each group has other initial members, and it has never
+    /// connected to any.
     pub has_no_acks: bool,
 }
 
@@ -82,8 +83,8 @@ pub struct ReachedNode {
     pub node: NodeId,
     /// The ID of the node's data directory.
     pub incarnation: Incarnation,
-    /// Whether no earlier incarnation is known.
-    pub is_first: bool,
+    /// Whether this is the first incarnation (data directory ID) known for the node.
+    pub is_first_incarnation: bool,
     /// The node's number of cores.
     pub smp: u16,
 }
@@ -95,10 +96,10 @@ pub enum PeerEvent {
     Up(ReachedNode, [Option<String>; 2]),
     /// A node is down.
     Down(NodeId),
-    /// Another incarnation of a node is accepted.
-    Replaced(NodeId),
+    /// The node was admitted with a new incarnation (data directory ID), which replaces its earlier one.
+    IncarnationReplaced(NodeId),
     /// The failure detector has stopped monitoring this node.
-    Dormant(NodeId),
+    Unmonitored(NodeId),
     /// For core 0: the sending core no longer needs this node to be monitored.
     MonitoringReleased(NodeId),
     /// For core 0: the sending core needs this node to be monitored again.

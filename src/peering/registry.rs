@@ -7,18 +7,18 @@ use sunstar_wire::handshake::Replaced;
 
 use crate::incarnations::{IncarnationMismatch, IncarnationRecord, Incarnations};
 
-/// The file of accepted incarnations. It changes a few times in a node's life, so writing it may block.
+/// The file with the peers' accepted data directory IDs. It changes only rarely, so a write is allowed to block.
 pub trait Storage {
     /// Replaces the file durably. Returns `false`, and leaves it unchanged, if the disk is full.
     fn store(&mut self, text: &str) -> bool;
 }
 
-/// The incarnations that are stored.
+/// The accepted incarnations (data directory IDs) of other nodes, persisted on disk.
 #[derive(Debug)]
 pub(super) struct IncarnationStore {
     incarnations: Incarnations,
     /// Whether the last write failed on a full disk, so that the failure is logged only once.
-    is_full: bool,
+    is_disk_full: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,14 +43,14 @@ pub struct NoSpace {
 
 impl IncarnationStore {
     pub(super) const fn new(incarnations: Incarnations) -> Self {
-        Self { incarnations, is_full: false }
+        Self { incarnations, is_disk_full: false }
     }
 
     pub(super) const fn incarnations(&self) -> &Incarnations {
         &self.incarnations
     }
 
-    /// Checks that `incarnation` is the accepted one. The first one met is accepted.
+    /// Checks that `incarnation` is the data directory ID on record for `node`. Stores it if the node has none yet.
     pub(super) fn admit(
         &mut self,
         now: Time,
@@ -72,7 +72,7 @@ impl IncarnationStore {
         incarnation: Incarnation,
         store: &mut dyn Storage,
     ) -> Result<bool, NoSpace> {
-        match self.incarnations.replacement(second, node, incarnation) {
+        match self.incarnations.replacement_record(second, node, incarnation) {
             None => Ok(false),
             Some(known) => self.accept(node, known, store).map(|()| true),
         }
@@ -80,7 +80,9 @@ impl IncarnationStore {
 
     /// Stores a replacement reported by another node. Returns whether it is a change, since every ping repeats it.
     pub(super) fn merge(&mut self, reported: &Replaced, store: &mut dyn Storage) -> bool {
-        let Some((known, changes)) = self.incarnations.check(reported) else { return false };
+        let Some((known, changes)) = self.incarnations.check_replacement(reported) else {
+            return false;
+        };
         self.accept(reported.node, known, store).is_ok() && changes
     }
 
@@ -96,7 +98,7 @@ impl IncarnationStore {
             *self = Self::new(changed);
             return Ok(());
         }
-        if !std::mem::replace(&mut self.is_full, true) {
+        if !std::mem::replace(&mut self.is_disk_full, true) {
             tracing::warn!(%node, "the disk is full: who the node is cannot be noted");
         }
         Err(NoSpace { node })
@@ -186,7 +188,7 @@ pub(crate) mod tests {
         assert_eq!(replacements, [report(0xE, 3)], "despite an early clock");
         assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
         assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
-        // The first incarnation that a node sees may itself be a replacement.
+        // The first data directory ID seen for a peer may already belong to a replacement disk.
         let disk = &mut Disk::default();
         let mut registry = registry_with_n2(0xE, disk);
         assert!(registry.incarnations.is_first(N2));

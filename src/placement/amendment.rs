@@ -8,16 +8,16 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use super::ranges::owner_ranges;
 use super::{Layout, ShardMap, SlotRange};
 
-/// Further changes to the shard map, applied after a command. Requires cluster version 6.
+/// Corrections to the shard map that a command produces, logged with that command. Requires cluster version 6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapAmendment {
     /// The groups whose members or leader change, ascending. A group with the next free ID is added.
     pub groups: Vec<AmendedGroup>,
     /// The slot ranges that move, each with its new owning group.
     pub slots: Vec<SlotRange>,
-    /// The slot layout after the amendment.
+    /// How slots are distributed over groups once these corrections to the shard map are applied.
     pub layout: Layout,
-    /// The nodes' incarnations, for added groups; see [`Command::Join`](super::Command::Join).
+    /// The nodes' data directory IDs, recorded for the members of new groups; see [`Command::Join`](super::Command::Join).
     pub incarnations: Vec<(NodeId, Incarnation)>,
 }
 

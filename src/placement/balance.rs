@@ -21,7 +21,7 @@ use sunstar_base::{GroupId, NodeId};
 use super::{GroupInfo, Policy};
 
 /// The largest core count for which leader placement is optimized. With more cores it is still nearly even.
-const BALANCED_CORES_MAX: u32 = 8;
+const LEADER_BALANCE_CORES_MAX: u32 = 8;
 
 /// Assigns each item to one of the ascending `holders`, so that their counts differ by at most one. Items of unlisted
 /// holders all move. As few other items as possible move, starting with each holder's last.
@@ -30,11 +30,11 @@ const BALANCED_CORES_MAX: u32 = 8;
 /// If `holders` is empty.
 pub(super) fn assign_evenly<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
     assert!(!holders.is_empty(), "{} items, and nobody to hold them", owners.len());
-    let mut missing = target_counts(owners, holders);
+    let mut missing = even_share_counts(owners, holders);
     let mut given_up = Vec::new();
     for (position, owner) in owners.iter().enumerate() {
         match missing.get_mut(owner) {
-            // The item stays while its holder is below its target count.
+            // An item keeps its current holder until that holder has its even share; the remaining items are reassigned.
             Some(rest) if *rest > 0 => *rest -= 1,
             _ => given_up.push(position),
         }
@@ -48,8 +48,8 @@ pub(super) fn assign_evenly<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
     assert!(given_up.next().is_none(), "the targets add up to the number of items");
 }
 
-/// Returns how many items each holder should have.
-fn target_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
+/// Returns each holder's item count after an even split, given the current owner of each item in `owners`.
+fn even_share_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
     let mut counts: BTreeMap<T, usize> = holders.iter().map(|&holder| (holder, 0)).collect();
     for owner in owners {
         if let Some(count) = counts.get_mut(owner) {
@@ -84,7 +84,7 @@ pub(super) fn spread_replicas(
             own.filter_map(|it| slots.get(&it.id)).sum::<u16>()
         };
         let gains = |own: &u16| newcomers.contains(&to) && held(to) + own < held(from);
-        policy.may_replace(&groups[at].members, from, to)
+        policy.swap_keeps_zones(&groups[at].members, from, to)
             && slots.get(&groups[at].id).is_none_or(gains)
     };
     for group in groups.iter_mut() {
@@ -118,7 +118,7 @@ impl ReplicaCounts {
             self.replace(group, NodeId(0), node);
         }
         while !policy.skips_balancing(group.id)
-            && let Some((zone_peers @ 1.., from)) = self.worst_member(group, policy)
+            && let Some((zone_peers @ 1.., from)) = self.member_to_remove(group, policy)
             && let Some((_, to)) =
                 self.best_replacement(group, from, policy).filter(|it| it.0 < zone_peers)
         {
@@ -141,7 +141,7 @@ impl ReplicaCounts {
     }
 
     /// Returns the member to remove first, with the number of other members in its zone.
-    fn worst_member(&self, group: &GroupInfo, policy: &Policy) -> Option<(usize, NodeId)> {
+    fn member_to_remove(&self, group: &GroupInfo, policy: &Policy) -> Option<(usize, NodeId)> {
         let costs = group.members.iter().map(|&node| {
             let follows = node != group.preferred_leader;
             (policy.in_zone(&group.members, node, node), follows, self.0.get(&node), node)
@@ -190,7 +190,7 @@ pub(super) fn trim_replicas(groups: &mut [GroupInfo], policy: &Policy) {
     let mut counts = ReplicaCounts::new(groups, &members);
     for group in groups.iter_mut().filter(|group| !policy.pinned.contains(&group.id)) {
         while group.members.len() > policy.replicas.into()
-            && let Some((_, node)) = counts.worst_member(group, policy)
+            && let Some((_, node)) = counts.member_to_remove(group, policy)
         {
             counts.replace(group, node, NodeId(0));
         }
@@ -261,7 +261,7 @@ pub(super) fn replace_invalid_leaders(
     }
 }
 
-/// Gives each lane its group's members, and assigns the lanes' leaders round-robin among them.
+/// Gives each extra log (lane) of a multi-leader group that group's members, and picks leaders round-robin.
 ///
 /// A lane in `handled` keeps the leader that an operator chose, and the other lanes avoid that member if they can.
 pub(super) fn place_lanes(
@@ -309,9 +309,9 @@ struct LeaderAssignment {
     candidates: Vec<Vec<usize>>,
     /// Each group's previous preferred leader, if it is still a member.
     previous_leaders: Vec<Option<usize>>,
-    /// The leader of each group added so far.
+    /// The leader chosen for each group processed so far, as an index into `nodes`.
     chosen_leaders: Vec<usize>,
-    /// How many of the added groups each node leads.
+    /// How many groups each node leads, among the groups that have been assigned a leader so far.
     leader_counts: Vec<usize>,
 }
 
@@ -358,15 +358,15 @@ impl LeaderAssignment {
         }
     }
 
-    /// Counts, per node, the led groups that would share a core with `group`, summed over the possible core counts.
-    /// Returns zeros for a group that already had a leader.
+    /// Counts, for each node, the groups that it leads and that would run on the same core as `group`, summed over the
+    /// possible core counts. Returns zeros if `group` already had a leader.
     fn core_collisions(&self, group: usize) -> Vec<usize> {
         let mut neighbours = vec![0; self.nodes.len()];
         if self.previous_leaders[group].is_none() {
             for (other, &leader) in self.chosen_leaders.iter().enumerate() {
                 let distance = self.groups[other].0.abs_diff(self.groups[group].0);
                 let shared =
-                    (2..=BALANCED_CORES_MAX).filter(|cores| distance.is_multiple_of(*cores));
+                    (2..=LEADER_BALANCE_CORES_MAX).filter(|cores| distance.is_multiple_of(*cores));
                 neighbours[leader] += shared.count();
             }
         }
@@ -377,16 +377,18 @@ impl LeaderAssignment {
     fn shortest_paths(&self, group: usize) -> Vec<Option<PathEdge>> {
         let mut paths = vec![None; self.nodes.len()];
         for &node in &self.candidates[group] {
-            paths[node] = Some(PathEdge { group, leader_changes: self.change_cost(group, node) });
+            paths[node] =
+                Some(PathEdge { group, leader_changes: self.leader_change_cost(group, node) });
         }
         let mut is_new = true;
         while is_new {
             is_new = false;
             for (group, &leader) in self.chosen_leaders.iter().enumerate() {
                 let Some(to_leader) = paths[leader] else { continue };
-                let base_changes = to_leader.leader_changes - self.change_cost(group, leader);
+                let base_changes =
+                    to_leader.leader_changes - self.leader_change_cost(group, leader);
                 for &node in &self.candidates[group] {
-                    let leader_changes = base_changes + self.change_cost(group, node);
+                    let leader_changes = base_changes + self.leader_change_cost(group, node);
                     if paths[node].is_none_or(|path| leader_changes < path.leader_changes) {
                         paths[node] = Some(PathEdge { group, leader_changes });
                         is_new = true;
@@ -398,17 +400,17 @@ impl LeaderAssignment {
     }
 
     /// Returns 1 if choosing `node` would change the leader of `group`, else 0.
-    fn change_cost(&self, group: usize, node: usize) -> i64 {
+    fn leader_change_cost(&self, group: usize, node: usize) -> i64 {
         i64::from(self.previous_leaders[group].is_some_and(|before| before != node))
     }
 }
 
-/// The last edge of an augmenting path, by which a node gains one leadership.
+/// The last edge of an augmenting path in the leader assignment: it makes a node the leader of one more group.
 #[derive(Clone, Copy, Debug)]
 struct PathEdge {
-    /// The group that the node now leads: the newly added group, or one whose old leader gets another group instead.
+    /// The group whose leadership the node gains: the group being assigned, or one whose leader takes another group.
     group: usize,
-    /// The path's net effect on the number of leader changes.
+    /// The net number of additional groups whose leader changes if this augmenting path is applied.
     leader_changes: i64,
 }
 

@@ -19,7 +19,7 @@ pub enum Command {
         groups: u32,
         /// The number of lanes, and so of leaders, in each new group.
         lanes: u16,
-        /// The known incarnation of each node, ascending by node.
+        /// The known incarnation (data directory ID) of each node, sorted by node.
         incarnations: Vec<(NodeId, Incarnation)>,
     },
     /// Marks groups as leaving, and gives their slots to the remaining groups.
@@ -50,7 +50,7 @@ pub enum Command {
         group: GroupId,
         /// The group's new members.
         members: Vec<NodeId>,
-        /// The group's `members_epoch` before the operator's change. If the map has reassigned members since, the map wins.
+        /// The group's `members_epoch` before the operator's change. Any newer assignment in the shard map takes priority.
         epoch: u64,
     },
     /// Makes the leader that an operator has chosen a group's preferred leader.
@@ -70,12 +70,12 @@ pub enum Command {
     Take(Step),
     /// Changes the list of backups or their schedule.
     Catalogue(CatalogueChange),
-    /// Applies a command and then an amendment. For `Arrange`, only the amendment moves slots.
+    /// Applies a command, then corrections to the resulting map. For `Arrange`, only the corrections move slots.
     Amended(Box<Command>, MapAmendment),
 }
 
 impl Command {
-    /// Attaches `amendment` to the command, if there is one.
+    /// Wraps the command with `amendment`, the corrections to its resulting shard map, if there are any.
     #[must_use]
     pub fn with_amendment(self, amendment: Option<MapAmendment>) -> Self {
         match amendment {
@@ -84,20 +84,20 @@ impl Command {
         }
     }
 
-    /// Returns the command without its amendment.
+    /// Returns the command inside `Amended`, without its corrections to the shard map, or else `self`.
     #[must_use]
     pub fn base(&self) -> &Self {
         if let Self::Amended(plain, _) = self { plain } else { self }
     }
 
-    /// Records the nodes' incarnations for any groups that an automatic step or an amendment adds.
-    pub fn set_founders(&mut self, known: &[(NodeId, Incarnation)]) {
+    /// Records the nodes' data directory IDs, for the founding members of any group that `Take` or `Amended` adds.
+    pub fn set_incarnations(&mut self, known: &[(NodeId, Incarnation)]) {
         match self {
             Self::Take(Step { action: Action::AddGroup { incarnations, .. }, .. }) => {
                 known.clone_into(incarnations);
             }
             Self::Amended(plain, amendment) => {
-                plain.set_founders(known);
+                plain.set_incarnations(known);
                 known.clone_into(&mut amendment.incarnations);
             }
             _ => {}
@@ -132,7 +132,7 @@ pub enum Refusal {
     /// The group is leaving, so it cannot be given slots.
     #[error("{0} is leaving")]
     GroupLeaving(GroupId),
-    /// The group cannot be forgotten, because it is not leaving.
+    /// The group cannot be removed from the shard map, because it has not been marked as leaving.
     #[error("{0} is not leaving")]
     NotLeaving(GroupId),
     /// No group would be left to own the slots.
@@ -141,7 +141,7 @@ pub enum Refusal {
     /// The cluster would exceed its maximum number of groups.
     #[error("a cluster has at most {GROUPS_MAX} groups")]
     TooManyGroups,
-    /// More lanes (leaders per group) than replicas were requested. A node gains nothing from leading two lanes.
+    /// More leaders per group than replicas were requested. A node gains nothing by leading two of a group's logs.
     #[error("{lanes} lanes, but a group would have {replicas} replicas: no more of them can lead")]
     TooManyLanes {
         /// The requested number of lanes (leaders per group).
@@ -177,7 +177,7 @@ pub enum Refusal {
     /// Too few nodes would remain for some group's replicas.
     #[error("{group} would be left with {left} of its {replicas} replicas")]
     TooFewNodes {
-        /// One of the affected groups.
+        /// A group that would have too few nodes for its replicas.
         group: GroupId,
         /// The group's current number of replicas.
         replicas: usize,
@@ -276,7 +276,7 @@ pub enum Reason {
     Recover(LostSlots),
     /// The distribution of slots over groups was changed by [`Command::Arrange`].
     SetLayout(Layout),
-    /// [`Command::SetPolicy`], with a human-readable description.
+    /// The placement policy was changed by [`Command::SetPolicy`]. Holds a description of the change.
     Policy(String),
     /// An automatic repair or balancing step ([`Command::Take`]), with a human-readable description.
     Step(String),

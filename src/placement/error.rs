@@ -52,10 +52,10 @@ pub enum PlacementError {
         /// The node that is not listed.
         node: NodeId,
     },
-    /// A group lists an incarnation for a node that was not one of its initial members.
+    /// A group records a data directory ID (incarnation) for a node that was not one of its initial members.
     #[error("group {group} began with a disk of node {node}, which is not among its founders")]
     NotAFounder {
-        /// The group that lists the incarnation.
+        /// The group that records a data directory ID for a node outside its initial members.
         group: GroupId,
         /// The node that was not an initial member.
         node: NodeId,
@@ -92,7 +92,7 @@ pub enum PlacementError {
     /// A group has an ID that has not been allocated yet.
     #[error("the next group would be {next}, but there is a group {group} already")]
     UnallocatedGroupId {
-        /// The next ID to allocate.
+        /// The ID that the next new group would get.
         next: GroupId,
         /// The highest existing group ID.
         group: GroupId,

@@ -23,15 +23,17 @@ use sunstar_base::{GroupId, NodeId};
 use super::ShardMap;
 
 /// The utilization at which a core is the bottleneck. It never reaches 100 while clients wait for the disk.
-const SATURATED_PERCENT: u32 = 80;
+const CPU_SATURATED_PERCENT: u32 = 80;
 
 /// Slots are spread over more groups only if predicted throughput reaches this percentage. Less is within model error.
 const SPEEDUP_PERCENT_MIN: u32 = 130;
 
-/// The costs of single-slot, pipelined and multi-slot commands once the slots are spread.
-const SINGLE_SLOT_COST: CommandCpuCost = CommandCpuCost { base_percent: 125, percent_per_group: 0 };
-const PIPELINED_COST: CommandCpuCost = CommandCpuCost { base_percent: 500, percent_per_group: 40 };
-const MULTI_SLOT_COST: CommandCpuCost =
+/// The relative CPU costs of single-slot, pipelined and multi-slot commands with slots spread over all groups.
+const SINGLE_SLOT_CPU_COST: CommandCpuCost =
+    CommandCpuCost { base_percent: 125, percent_per_group: 0 };
+const PIPELINED_CPU_COST: CommandCpuCost =
+    CommandCpuCost { base_percent: 500, percent_per_group: 40 };
+const MULTI_SLOT_CPU_COST: CommandCpuCost =
     CommandCpuCost { base_percent: 800, percent_per_group: 120 };
 
 /// The workload counts as a bulk load if this share of commands adds a key or `BULK_LOAD_BYTES` of data. A bulk load is
@@ -73,52 +75,53 @@ pub struct CoreLoad {
     pub commands: u32,
     /// Commands that used keys of several slots.
     pub multi_slot: u32,
-    /// Commands whose slot was sampled.
+    /// The number of commands whose slot was sampled to detect hot slots.
     pub samples: u32,
-    /// Samples with the same slot as the previous sample.
+    /// The number of sampled commands that used the same slot as the previous sample. Used to detect hot slots.
     pub repeats: u32,
-    /// The growth of the core's replicas, in keys.
+    /// The number of keys per second by which the core's replicas grow.
     pub new_keys: u32,
-    /// The growth of the core's replicas, in bytes.
+    /// The number of bytes per second by which the core's replicas grow.
     pub new_bytes: u32,
 }
 
 /// The throughput predicted if slots were spread over all groups, and the inputs of that prediction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Forecast {
+pub struct LoadForecast {
     /// The node with the busiest core, among the cores that run a slot-owning group.
     pub node: NodeId,
     /// The utilization of the busiest core.
     pub busy_percent: u32,
-    /// The total capacity of the node's cores, as a percentage of their load when the busiest core is saturated.
+    /// The throughput possible if all of the node's cores shared the load, in percent of that at which the busiest core
+    /// saturates.
     pub cores_percent: u32,
-    /// The total capacity of the machine's CPUs, as a percentage of their load when the busiest core is saturated.
+    /// The throughput that the machine's CPUs allow, in percent of that at which the busiest core saturates.
     pub cpus_percent: u32,
     /// An upper bound on the share of commands that use the hottest slot.
     pub hot_slot_percent: u32,
     /// The share of commands that use several slots, or are pipelined between slots.
     pub crossing_percent: u32,
-    /// The share of commands that add data.
+    /// The percentage of commands that add data. A high value indicates a temporary bulk load.
     pub loading_percent: u32,
     /// The predicted throughput with spread slots, relative to the peak throughput of the current layout.
     pub throughput_percent: u32,
 }
 
-impl Forecast {
+impl LoadForecast {
     /// Computes the forecast. Returns `None` if no node with slots has reported.
     pub fn from_loads(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<Self> {
-        let (node, core) = busiest_owner(map, loads)?;
+        let (node, core) = busiest_data_core(map, loads)?;
         let load = &loads[&node];
         let busy_percent = capped_percent(core.busy_micros(), 1_000_000);
 
         let held = map.active_groups().filter(|group| group.members.contains(&node));
-        let homes: BTreeSet<_> = held.filter_map(|group| load.home_core(group.id)).collect();
+        let homes: BTreeSet<_> = held.filter_map(|group| load.core_of_group(group.id)).collect();
         let cores_percent =
-            percent_of(homes.len() as u64 * u64::from(core.cpu), load.sum(|it| it.cpu));
+            percent_of(homes.len() as u64 * u64::from(core.cpu), load.sum_over_cores(|it| it.cpu));
 
         let neighbours = loads.values().filter(|other| other.machine == load.machine);
-        let used: u64 = neighbours.map(|other| other.sum(|it| it.cpu)).sum();
+        let used: u64 = neighbours.map(|other| other.sum_over_cores(|it| it.cpu)).sum();
         let available = used + u64::from(load.spare_cpu);
         let cpus_percent = percent_of(available * u64::from(busy_percent), used * 100);
 
@@ -126,20 +129,22 @@ impl Forecast {
         let squares = (u64::from(core.repeats) * 10_000).checked_div(core.samples.into());
         let hot_slot_percent = squares.map_or(100, |squares| capped_percent(squares.isqrt(), 100));
 
-        let commands = load.sum(|it| it.commands);
+        let commands = load.sum_over_cores(|it| it.commands);
         let pipelined: u64 = loads.values().map(|it| u64::from(it.pipelined)).sum();
-        let multi_slot = load.sum(|it| it.multi_slot);
+        let multi_slot = load.sum_over_cores(|it| it.multi_slot);
         let crossing_percent = capped_percent(multi_slot + pipelined, commands);
-        let added = load.sum(|it| it.new_keys).max(load.sum(|it| it.new_bytes) / BULK_LOAD_BYTES);
+        let added = load
+            .sum_over_cores(|it| it.new_keys)
+            .max(load.sum_over_cores(|it| it.new_bytes) / BULK_LOAD_BYTES);
 
         let capacity =
             cores_percent.min(cpus_percent).min(percent_of(100, hot_slot_percent.into()));
         let (crossing, groups) = (u64::from(crossing_percent), map.active_groups().count() as u64);
         let several = u64::from(capped_percent(multi_slot, commands));
         let kinds = [
-            (SINGLE_SLOT_COST, 100 - crossing),
-            (PIPELINED_COST, crossing - several),
-            (MULTI_SLOT_COST, several),
+            (SINGLE_SLOT_CPU_COST, 100 - crossing),
+            (PIPELINED_CPU_COST, crossing - several),
+            (MULTI_SLOT_CPU_COST, several),
         ];
         let costs = kinds
             .map(|(cost, share)| share * (cost.base_percent + groups * cost.percent_per_group));
@@ -158,7 +163,7 @@ impl Forecast {
 
     /// Returns the reason not to spread the slots over more groups, if there is one.
     pub const fn reason_not_to_spread(&self) -> Option<&'static str> {
-        if self.busy_percent < SATURATED_PERCENT {
+        if self.busy_percent < CPU_SATURATED_PERCENT {
             Some("no core is full")
         } else if self.loading_percent >= BULK_LOAD_PERCENT {
             Some("data is being loaded")
@@ -183,11 +188,11 @@ impl Forecast {
     }
 }
 
-impl fmt::Display for Forecast {
+impl fmt::Display for LoadForecast {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = self.reason_not_to_spread().unwrap_or("spreading pays if this load lasts");
         // A nearly idle core's measurements are mostly noise.
-        if self.busy_percent < SATURATED_PERCENT {
+        if self.busy_percent < CPU_SATURATED_PERCENT {
             return write!(f, "{verdict} ({}: busy {}%)", self.node, self.busy_percent);
         }
         let figures = self.named_percentages().map(|(name, percent)| format!("{name} {percent}%"));
@@ -196,11 +201,11 @@ impl fmt::Display for Forecast {
 }
 
 impl NodeLoad {
-    fn sum(&self, figure: fn(&CoreLoad) -> u32) -> u64 {
+    fn sum_over_cores(&self, figure: fn(&CoreLoad) -> u32) -> u64 {
         self.cores.iter().map(|core| u64::from(figure(core))).sum()
     }
 
-    fn home_core(&self, group: GroupId) -> Option<usize> {
+    fn core_of_group(&self, group: GroupId) -> Option<usize> {
         let smp = u16::try_from(self.cores.len()).ok().filter(|&smp| smp > 0)?;
         Some(ShardMap::home_core(group, smp).0.into())
     }
@@ -212,12 +217,15 @@ impl CoreLoad {
     }
 }
 
-fn busiest_owner(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<(NodeId, CoreLoad)> {
+fn busiest_data_core(
+    map: &ShardMap,
+    loads: &BTreeMap<NodeId, NodeLoad>,
+) -> Option<(NodeId, CoreLoad)> {
     let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));
     let replicas = owners.flat_map(|group| group.members.iter().map(|&node| (group.id, node)));
     let cores = replicas.filter_map(|(group, node)| {
         let load = loads.get(&node)?;
-        Some((node, load.cores[load.home_core(group)?]))
+        Some((node, load.cores[load.core_of_group(group)?]))
     });
     cores.max_by_key(|(_, core)| core.busy_micros())
 }
@@ -236,7 +244,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::layout_owners::tests::consolidated_master;
 
-    /// Returns the load of a node on its own machine, where random single-key commands saturate the core of g1.
+    /// Returns the load of a node on its own machine, where random single-key commands saturate the core that runs group 1.
     pub(crate) fn saturated_load(node: u32, smp: u32) -> NodeLoad {
         let mut cores = vec![CoreLoad { cpu: 50_000, ..CoreLoad::default() }; smp as usize];
         cores[1 % smp as usize] =
@@ -244,12 +252,12 @@ pub(crate) mod tests {
         NodeLoad { cores, machine: node, spare_cpu: smp * 900_000, pipelined: 0 }
     }
 
-    /// Whether three saturated nodes should spread their slots, after `change` is applied to each load.
+    /// Whether three CPU-bound nodes should spread their slots over more groups, once `change` edits their loads.
     fn should_spread(smp: u32, change: fn(&mut NodeLoad)) -> bool {
         let mut loads: BTreeMap<_, _> =
             (1..=3_u32).map(|id| (NodeId(id.into()), saturated_load(id, smp))).collect();
         loads.values_mut().for_each(change);
-        Forecast::from_loads(consolidated_master(3, smp).latest(), &loads)
+        LoadForecast::from_loads(consolidated_master(3, smp).latest(), &loads)
             .is_some_and(|it| it.reason_not_to_spread().is_none())
     }
 

@@ -23,7 +23,8 @@ use super::ranges::owner_ranges;
 use super::{ShardMap, SlotRange};
 
 impl ShardMap {
-    /// Returns where `group`, which is at `epoch` and lacks `slot`, should redirect. `None` if the history is too short.
+    /// Returns the group to which `group`, which lacks `slot` at shard map `epoch`, should redirect clients. Returns
+    /// `None` if the history of slot moves is too short.
     ///
     /// Moves in `epoch` itself are ignored, because the group's own log records them.
     pub fn redirect_target(&self, slot: Slot, group: GroupId, epoch: u64) -> Option<GroupId> {
@@ -79,14 +80,14 @@ mod tests {
 
     use super::*;
     use crate::layout_owners::tests::node_info;
-    use crate::{Command, HANDOVERS_KEPT, Handover, Master, PlacementError};
+    use crate::{Command, HANDOVER_EPOCHS_KEPT, Handover, Master, PlacementError};
 
     const SLOT: Slot = Slot::new(7).expect("a slot");
     const OTHER_SLOT: Slot = Slot::new(9_000).expect("a slot");
-    const GROUP_COUNT: u32 = 4;
+    const TEST_GROUP_COUNT: u32 = 4;
 
     fn new_master() -> Master {
-        Master::new(ShardMap::initial(vec![node_info(1)], GROUP_COUNT).expect("valid"))
+        Master::new(ShardMap::initial(vec![node_info(1)], TEST_GROUP_COUNT).expect("valid"))
     }
 
     /// Moves `slot` to group `to`, unless that group already owns it.
@@ -100,7 +101,7 @@ mod tests {
         epochs: Vec<u64>,
         owner: GroupId,
         /// The epoch in which `owner` received the slot.
-        holder_epoch: u64,
+        owned_since_epoch: u64,
     }
 
     impl MigrationModel {
@@ -108,21 +109,21 @@ mod tests {
             self.epochs[group.0 as usize - 1]
         }
 
-        /// Returns the slot's owners before and in `epoch`.
+        /// Returns the groups that own the test slot in the shard maps of `epoch - 1` and `epoch`.
         fn slot_owners(&self, epoch: u64) -> (GroupId, GroupId) {
             let owner_at = |epoch| self.master.map_at(epoch).map(|map| map.group_of(SLOT));
             let is = owner_at(epoch).expect("remembered");
             (owner_at(epoch - 1).unwrap_or(is), is)
         }
 
-        /// Advances a random group by one step, if it can proceed.
+        /// Lets a random group complete its slot migration or adopt the next shard map epoch, if it can.
         fn advance_one_group(&mut self, random: &mut fastrand::Rng) {
-            let group = GroupId(random.u32(1..=GROUP_COUNT));
+            let group = GroupId(random.u32(1..=TEST_GROUP_COUNT));
             let epoch = self.epoch(group);
             let (was, is) = self.slot_owners(epoch);
-            if was != is && [was, is].contains(&group) && epoch > self.holder_epoch {
+            if was != is && [was, is].contains(&group) && epoch > self.owned_since_epoch {
                 if self.owner == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2] {
-                    (self.owner, self.holder_epoch) = (is, epoch);
+                    (self.owner, self.owned_since_epoch) = (is, epoch);
                 }
             } else if epoch < self.master.latest().epoch {
                 self.epochs[group.0 as usize - 1] += 1;
@@ -133,7 +134,7 @@ mod tests {
         fn redirect_from(&self, group: GroupId) -> GroupId {
             let epoch = self.epoch(group);
             match self.slot_owners(epoch) {
-                (was, is) if was != is && is == group && epoch > self.holder_epoch => was,
+                (was, is) if was != is && is == group && epoch > self.owned_since_epoch => was,
                 _ => self.master.latest().redirect_target(SLOT, group, epoch).expect("remembered"),
             }
         }
@@ -148,18 +149,18 @@ mod tests {
             let owner = master.latest().group_of(SLOT);
             let mut world = MigrationModel {
                 master,
-                epochs: vec![1; GROUP_COUNT as usize],
+                epochs: vec![1; TEST_GROUP_COUNT as usize],
                 owner,
-                holder_epoch: 1,
+                owned_since_epoch: 1,
             };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };
-                    move_slot(&mut world.master, slot, random.u32(1..=GROUP_COUNT));
+                    move_slot(&mut world.master, slot, random.u32(1..=TEST_GROUP_COUNT));
                 }
                 world.advance_one_group(&mut random);
                 newest_is_wrong += u32::from(world.master.latest().group_of(SLOT) != world.owner);
-                for first in (1..=GROUP_COUNT).map(GroupId) {
+                for first in (1..=TEST_GROUP_COUNT).map(GroupId) {
                     let (mut current, mut hops) = (first, 0);
                     while current != world.owner {
                         current = world.redirect_from(current);
@@ -176,16 +177,16 @@ mod tests {
     #[test]
     fn old_handovers_are_dropped() {
         let mut master = new_master();
-        for turn in 0..2 * HANDOVERS_KEPT as u64 {
+        for turn in 0..2 * HANDOVER_EPOCHS_KEPT as u64 {
             move_slot(&mut master, SLOT, u32::try_from(turn % 2).expect("small") + 2);
         }
         let map = master.latest();
-        assert_eq!(map.handovers().count(), HANDOVERS_KEPT);
+        assert_eq!(map.handovers().count(), HANDOVER_EPOCHS_KEPT);
         assert_eq!(map.group_of(SLOT), GroupId(3));
         assert_eq!(map.redirect_target(SLOT, GroupId(3), 1), Some(GroupId(2)));
         assert_eq!(map.redirect_target(SLOT, GroupId(1), 1), Some(GroupId(3)));
         let before = master.map_at(map.epoch - 1).expect("remembered");
-        assert_eq!(before.handovers().count(), HANDOVERS_KEPT - 1);
+        assert_eq!(before.handovers().count(), HANDOVER_EPOCHS_KEPT - 1);
         let parts = before.to_parts();
         assert_eq!(ShardMap::from_parts(parts), Ok(before));
     }

@@ -44,7 +44,7 @@ impl Master {
         let (before, mut draft) = (self.latest(), self.working_copy());
         draft.apply(&plain).ok()?;
         let mut wanted = draft.map.clone();
-        wanted.owners_mut().copy_from_slice(before.owners());
+        wanted.slot_owners_mut().copy_from_slice(before.owners());
         (wanted.layout, wanted.meta) = (before.layout, before.meta.clone());
         for at in 0..wanted.groups.len() {
             match before.group(wanted.groups[at].id) {

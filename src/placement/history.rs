@@ -20,30 +20,30 @@ use super::{GroupInfo, Layout, META, NodeInfo, PlacementError, Reason, ShardMap,
 /// The maximum total number of slot ranges, groups and nodes in the retained changes.
 pub const HISTORY_ITEMS_MAX: usize = 1 << 15;
 
-/// The undo record of one epoch: when and why it started, and the values that it replaced.
+/// The undo record of one shard map change: its time, its reason, and the values that it replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The epoch that the change started.
+    /// The shard map epoch (version) that this change produced.
     pub epoch: u64,
-    /// The log time of the change.
+    /// The timestamp of the shard master's log entry that made this change.
     pub at: WallTime,
     /// The command that caused the change.
     pub reason: Reason,
     /// The requester of the change, if known; at most `AUTHOR_MAX` bytes.
     pub author: Option<String>,
     /// The moved slots with their previous owners, ascending.
-    pub ranges: Vec<SlotRange>,
+    pub moved_ranges: Vec<SlotRange>,
     /// The nodes that were added, removed or given new addresses.
-    pub nodes: ListDiff<NodeInfo, NodeId>,
+    pub node_diff: ListDiff<NodeInfo, NodeId>,
     /// The data groups, and lanes of multi-leader groups, that were added, removed or modified.
-    pub groups: ListDiff<GroupInfo, GroupId>,
-    /// The meta group's previous entry, if it changed.
+    pub group_diff: ListDiff<GroupInfo, GroupId>,
+    /// The previous shard map entry of the shard master's own group, if it changed.
     pub old_meta_group: Option<GroupInfo>,
     /// The nodes that started or stopped draining.
     pub drain_diff: Vec<NodeId>,
-    /// The groups that started or stopped leaving.
+    /// The groups that this change marked or unmarked for removal from the cluster.
     pub toggled_leaving: Vec<GroupId>,
-    /// The layout before the change.
+    /// How slots were distributed over groups before this shard map change.
     pub layout: Layout,
 }
 
@@ -69,9 +69,9 @@ impl Change {
             reason,
             author: None,
             layout: before.layout,
-            ranges: former_owners(before, after),
-            nodes: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
-            groups: ListDiff::from_lists(
+            moved_ranges: moved_slot_ranges(before, after),
+            node_diff: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
+            group_diff: ListDiff::from_lists(
                 &before.groups_and_lanes(),
                 &after.groups_and_lanes(),
                 |group| group.id,
@@ -84,10 +84,10 @@ impl Change {
 
     /// Returns the number of slots that changed owner.
     pub fn moved_slots(&self) -> u32 {
-        self.ranges.iter().map(|&(first, last, _)| u32::from(last - first) + 1).sum()
+        self.moved_ranges.iter().map(|&(first, last, _)| u32::from(last - first) + 1).sum()
     }
 
-    /// Returns the change's size, as counted towards `HISTORY_ITEMS_MAX`.
+    /// Returns the number of slot ranges, nodes and groups in this record, which count towards `HISTORY_ITEMS_MAX`.
     fn item_count(&self) -> usize {
         let in_reason = match &self.reason {
             Reason::Leave { groups } => groups.len(),
@@ -96,8 +96,8 @@ impl Change {
             }
             _ => 0,
         };
-        let slots = self.ranges.len() + self.toggled_leaving.len() + in_reason;
-        slots + self.nodes.item_count() + self.groups.item_count() + self.drain_diff.len()
+        let slots = self.moved_ranges.len() + self.toggled_leaving.len() + in_reason;
+        slots + self.node_diff.item_count() + self.group_diff.item_count() + self.drain_diff.len()
     }
 
     /// Reverts `map` to the previous epoch, which also validates a change received from another node. After an error,
@@ -114,22 +114,22 @@ impl Change {
         if let Some(meta) = &self.old_meta_group {
             map.meta = meta.clone();
         }
-        let done = self.restore_lists(map).and_then(|()| self.restore_owners(map));
+        let done = self.revert_nodes_and_groups(map).and_then(|()| self.restore_owners(map));
         done.ok_or(PlacementError::InvalidHistory(self.epoch))
     }
 
-    /// Restores the previous nodes and groups. Returns `None` if they are inconsistent.
-    fn restore_lists(&self, map: &mut ShardMap) -> Option<()> {
-        if !self.nodes.is_empty() {
-            self.nodes.restore(&mut map.nodes, |node| node.id)?;
+    /// Reverts the node and group lists of `map` to before this change. Returns `None` if they are inconsistent.
+    fn revert_nodes_and_groups(&self, map: &mut ShardMap) -> Option<()> {
+        if !self.node_diff.is_empty() {
+            self.node_diff.restore(&mut map.nodes, |node| node.id)?;
             map.nodes = checked_nodes(take(&mut map.nodes)).ok()?;
         }
-        if !self.nodes.is_empty() || !self.groups.is_empty() {
+        if !self.node_diff.is_empty() || !self.group_diff.is_empty() {
             let mut listed = map.groups_and_lanes();
-            self.groups.restore(&mut listed, |group| group.id)?;
+            self.group_diff.restore(&mut listed, |group| group.id)?;
             (map.groups, map.lanes) = checked_groups(listed, &map.nodes).ok()?;
         }
-        if !self.nodes.is_empty() || self.old_meta_group.is_some() {
+        if !self.node_diff.is_empty() || self.old_meta_group.is_some() {
             check_members(&mut map.meta, &node_ids(&map.nodes)).ok()?;
         }
         (map.meta.id == META && map.check_draining_and_leaving().is_ok()).then_some(())
@@ -137,20 +137,20 @@ impl Change {
 
     /// Restores the previous slot owners. Returns `None` if an owner is unlisted or a range is invalid.
     fn restore_owners(&self, map: &mut ShardMap) -> Option<()> {
-        for &(first, last, owner) in &self.ranges {
+        for &(first, last, owner) in &self.moved_ranges {
             let owns = owner != META && owner.lane() == 0 && map.group(owner).is_some();
             if !owns || first > last {
                 return None;
             }
-            map.owners_mut().get_mut(usize::from(first)..=usize::from(last))?.fill(owner);
+            map.slot_owners_mut().get_mut(usize::from(first)..=usize::from(last))?.fill(owner);
         }
-        let is_gone = |owner| self.groups.new.binary_search(owner).is_ok();
-        (self.groups.new.is_empty() || !map.owners().iter().any(is_gone)).then_some(())
+        let is_gone = |owner| self.group_diff.new.binary_search(owner).is_ok();
+        (self.group_diff.new.is_empty() || !map.owners().iter().any(is_gone)).then_some(())
     }
 }
 
 /// Returns the slot ranges whose owner differs between the maps, each with its owner in `before`.
-fn former_owners(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
+fn moved_slot_ranges(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> = Vec::new();
     for slot in Slot::all() {
         let (number, was) = (slot.number(), before.group_of(slot));

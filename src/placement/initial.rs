@@ -14,7 +14,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::balance::{place_lanes, place_meta_group};
-use super::handovers::Handovers;
+use super::handovers::HandoverHistory;
 use super::shard_map::checked_nodes;
 use super::{
     DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, PlacementError,
@@ -42,13 +42,13 @@ impl ShardMap {
         let slots = initial_owners(groups);
         let groups = initial_groups(&ids, groups);
         let (meta, draining, leaving) =
-            (initial_meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
-        let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
+            (initial_meta_group(&ids, &groups), BTreeSet::new(), BTreeSet::new());
+        let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), HandoverHistory::default());
         let layout = Layout::Manual;
         Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
     }
 
-    /// Gives each group of the initial map `lanes` lanes, each led by a different member.
+    /// Gives each group of the initial shard map `lanes` Raft logs (lanes), each led by a different member.
     ///
     /// # Errors
     /// If a group has fewer members than lanes, or there are more groups and lanes than allowed.
@@ -99,7 +99,7 @@ fn initial_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
 }
 
 /// Places the meta group on the first `nodes`, led by the member that leads the fewest `groups`.
-fn initial_meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
+fn initial_meta_group(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
     let members: Vec<NodeId> = nodes.iter().copied().take(DEFAULT_REPLICAS).collect();
     let mut meta = GroupInfo::new(META, members, NodeId(0), FIRST_EPOCH);
     place_meta_group(&mut meta, groups, nodes, &Policy::default());
@@ -112,7 +112,7 @@ fn groups_per_leader(nodes: usize, groups: u32) -> impl Iterator<Item = usize> {
     (0..nodes).map(move |node| groups / nodes + usize::from(node < groups % nodes))
 }
 
-/// Builds group `id`, which is number `place` among the groups that `nodes[leader]` leads.
+/// Builds group `id`, led by `nodes[leader]`. `place`, its index among that node's groups, picks the followers.
 fn initial_group(nodes: &[NodeId], id: GroupId, leader: usize, place: usize) -> GroupInfo {
     let others = nodes.len() - 1;
     let followers = (0..others.min(DEFAULT_REPLICAS - 1))

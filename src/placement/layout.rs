@@ -33,9 +33,10 @@ pub enum Layout {
     Spread,
     /// The slots were spread over all groups because a core was saturated.
     Outgrown {
-        /// The busiest core's utilization: [`Forecast::busy_percent`](super::Forecast::busy_percent).
+        /// The busiest core's utilization: [`LoadForecast::busy_percent`](super::LoadForecast::busy_percent).
         busy_percent: u32,
-        /// The predicted relative throughput: [`Forecast::throughput_percent`](super::Forecast::throughput_percent).
+        /// The predicted throughput with slots in all groups; see
+        /// [`LoadForecast::throughput_percent`](super::LoadForecast::throughput_percent).
         throughput_percent: u32,
     },
 }

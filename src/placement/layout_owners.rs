@@ -13,16 +13,16 @@ use super::{DEFAULT_REPLICAS, GroupInfo, Layout, ShardMap};
 const IMBALANCE_PERCENT_MAX: usize = 110;
 
 impl Layout {
-    /// Returns the ascending slot owners after `map` changes to this layout, or `None` if it cannot change.
+    /// Returns the groups, ascending, that would own slots under this layout, or `None` if `map` cannot switch to it.
     ///
     /// An automatic change must move a slot, and yields to an operator's command that was logged first.
-    pub fn owners_after(self, map: &ShardMap) -> Option<Vec<GroupId>> {
+    pub fn resulting_owners(self, map: &ShardMap) -> Option<Vec<GroupId>> {
         let all = || map.active_groups().map(|group| group.id).collect();
         let owners = match self {
             Self::Gathered | Self::Pinned => return Some(fewest_owner_groups(map, &[])),
             Self::Spread => return Some(all()),
             Self::New if map.has_initial_owners() => fewest_owner_groups(map, &[]),
-            // `Widened` distributes by slot count, which would undo an earlier balancing by bytes.
+            // `Layout::Widened` evens out slot counts, which would undo an earlier balancing by memory use.
             Self::Widened if map.layout == Self::Balanced => return None,
             Self::Widened if map.layout.is_automatic() => {
                 fewest_owner_groups(map, &map.owning_groups())
@@ -34,14 +34,14 @@ impl Layout {
     }
 }
 
-/// Returns `kept` plus the fewest other groups needed to fill the nodes evenly, ascending.
+/// Chooses the groups that will own slots, ascending: `kept`, plus the fewest others that load the nodes evenly.
 ///
 /// Greedily picks the group whose members hold the least so far. No replica moves.
 fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
-    let (all, counts) = (NodeCoverage::from_groups(map.active_groups()), map.slot_counts());
+    let (all, counts) = (GroupSelection::from_groups(map.active_groups()), map.slot_counts());
     let (chosen, mut others): (Vec<_>, Vec<_>) =
         map.active_groups().partition(|it| kept.contains(&it.id));
-    let mut coverage = NodeCoverage::from_groups(chosen);
+    let mut coverage = GroupSelection::from_groups(chosen);
     while !coverage.is_as_even_as(&all) {
         let cost = |group: &GroupInfo| {
             let missing_replicas = DEFAULT_REPLICAS.saturating_sub(group.members.len());
@@ -61,13 +61,13 @@ fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
 
 /// A set of groups, with each node's number of replicas and leaders among them.
 #[derive(Default)]
-struct NodeCoverage {
+struct GroupSelection {
     groups: Vec<GroupId>,
     replica_counts: BTreeMap<NodeId, usize>,
     leader_counts: BTreeMap<NodeId, usize>,
 }
 
-impl NodeCoverage {
+impl GroupSelection {
     fn from_groups<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
         let mut coverage = Self::default();
         for group in groups {
@@ -120,7 +120,7 @@ pub(crate) mod tests {
         master
     }
 
-    /// Applies `layout`, and returns the number of groups that own slots.
+    /// Redistributes the slots according to `layout`, and returns how many groups then own slots.
     fn apply_layout(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
         master.apply(&Command::Arrange(layout), WallTime(0))?;
         Ok(master.latest().owning_groups().len())

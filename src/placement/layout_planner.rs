@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId, Time};
 
-use super::{Forecast, Layout, Master, NodeLoad};
+use super::{Layout, LoadForecast, Master, NodeLoad};
 
 /// How long a load report stays valid. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 
-/// How long the forecast must continuously favour spreading the slots: four reports from each node.
+/// How long the predicted speedup must persist before slots spread over more groups: four load reports per node.
 const SUSTAINED_LOAD_TIME: Micros = Micros::from_millis(5_500);
 
 /// The minimum time between forecasts, so that a large cluster computes no more of them than a small one.
@@ -25,8 +25,8 @@ pub struct LayoutPlanner {
     /// When each node's latest report arrived.
     reported_at: BTreeMap<NodeId, Time>,
     next_forecast_at: Time,
-    forecast: Option<Forecast>,
-    /// Since when every forecast has favoured spreading the slots.
+    forecast: Option<LoadForecast>,
+    /// The time since which every throughput prediction has favoured spreading the slots over more groups.
     spread_wanted_since: Option<Time>,
 }
 
@@ -52,18 +52,18 @@ impl LayoutPlanner {
         let (map, policy) = (master.latest(), master.policy());
         let has_reported = |node| self.node_loads.contains_key(node) || policy.lost.contains(node);
         let is_known = is_settled && map.nodes.iter().all(|node| has_reported(&node.id));
-        self.forecast = is_known.then(|| Forecast::from_loads(map, &self.node_loads)).flatten();
-        let forecast @ Forecast { busy_percent, throughput_percent, .. } = self.forecast?;
+        self.forecast = is_known.then(|| LoadForecast::from_loads(map, &self.node_loads)).flatten();
+        let forecast @ LoadForecast { busy_percent, throughput_percent, .. } = self.forecast?;
         self.spread_wanted_since = forecast.reason_not_to_spread().is_none().then_some(since);
         let step = Layout::Outgrown { busy_percent, throughput_percent };
-        // Spreading moves slots of all groups, so any pinned group prevents it.
+        // Spreading the slots over more groups affects every group, so a group pinned by the operator prevents it.
         let is_allowed =
-            !policy.is_paused && policy.pinned.is_empty() && step.owners_after(map).is_some();
+            !policy.is_paused && policy.pinned.is_empty() && step.resulting_owners(map).is_some();
         (is_allowed && self.spread_wanted_since? + SUSTAINED_LOAD_TIME <= now).then_some(step)
     }
 
-    /// Returns the latest forecast, unless the load was unknown at the last review.
-    pub const fn forecast(&self) -> Option<Forecast> {
+    /// Returns the latest prediction of throughput with slots in all groups, or `None` if the load was unknown.
+    pub const fn forecast(&self) -> Option<LoadForecast> {
         self.forecast
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     use crate::layout_owners::tests::{consolidated_master, node_info};
     use crate::{Command, Master};
 
-    /// Simulates a minute, and returns each layout change with its second. `load` gives a node's report at a second.
+    /// Simulates a minute, and returns when and how slots were redistributed. `load(second, node)` gives load reports.
     fn layout_changes(
         mut master: Master,
         load: fn(u64, u32) -> Option<NodeLoad>,

@@ -45,23 +45,27 @@ pub use bounds::{DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, META};
 pub use catalogue::{
     BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupFailure, BackupFilter,
     BackupName, BackupRunner, BackupStage, BackupStatus, Catalogue, CatalogueChange,
-    RESTORING_ERROR, Schedule, StoredBackup, format_duration, has_ignored_suffix,
+    RESTORING_ERROR, Schedule, StoredBackup, format_duration, has_query_or_fragment,
 };
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
-pub use forecast::{CoreLoad, Forecast, NodeLoad};
-pub use handovers::{HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, Handover};
+pub use forecast::{CoreLoad, LoadForecast, NodeLoad};
+pub use handovers::{HANDOVER_EPOCHS_KEPT, HANDOVER_RANGES_KEPT, Handover};
 pub use history::{Change, HISTORY_ITEMS_MAX, ListDiff};
 pub use layout::Layout;
 pub use layout_planner::LayoutPlanner;
 pub use master::{Master, MasterParts};
 pub use planning::{
-    BackupWork, GroupUsage, MasterView, MemberMismatch, NodeState, PlanStatus, RangeUsage, Request,
-    SafetyViolation, Supervisor, Verdict, mebibytes,
+    AdmissionVerdict, BackupTaskState, GroupUsage, MasterView, MemberMismatch, NodeState,
+    OperatorRequest, PlanStatus, RangeUsage, SafetyViolation, Supervisor, mebibytes,
 };
-pub use policy::{Overrides, Policy, PolicyChange, REPLICA_COUNTS, ZoneLossImpact, check_zone};
+pub use policy::{
+    Policy, PolicyChange, PolicyOverrides, REPLICA_COUNTS, ZoneLossImpact, check_zone,
+};
 pub use ranges::SlotRange;
-pub use reconciliation::{HeldRange, LostSlots, Reconciliation, SlotInventory, State, slots_text};
+pub use reconciliation::{
+    HeldSlotRange, LostSlots, SlotInventory, SlotReconciliation, State, slots_text,
+};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
 pub use tasks::NodeTasks;

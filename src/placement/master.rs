@@ -107,8 +107,8 @@ impl Master {
     }
 
     /// Returns the time in Unix milliseconds and the reason of the latest automatic steps, newest first.
-    pub(crate) fn last_steps(&self) -> Vec<(u64, String)> {
-        /// The list is kept short, because every response to a node's report includes it.
+    pub(crate) fn recent_auto_steps(&self) -> Vec<(u64, String)> {
+        /// The most automatic map changes listed. Small, because every response to a node's status report includes them.
         const STEPS_MAX: usize = 20;
         let steps = self.history().rev().filter(|it| matches!(it.reason, Reason::Step(_)));
         steps.take(STEPS_MAX).map(|it| (it.at.0 / 1_000, it.reason.to_string())).collect()
@@ -147,12 +147,13 @@ impl Master {
         Ok(self.users.version)
     }
 
-    /// The groups that were declared lost, if group 0 was recovered and the groups are not reconciled yet.
+    /// Returns the groups declared lost, if the shard master has had a forced quorum recovery and slot ownership has
+    /// not been reconciled yet.
     pub fn pending_recovery(&self) -> Option<&[GroupId]> {
         self.recovery.as_deref()
     }
 
-    /// Records that group 0 may have lost entries. Commands are rejected until [`reconcile`](Self::reconcile).
+    /// Records that the shard master may have lost log entries. Commands are rejected until [`reconcile`](Self::reconcile).
     pub fn begin_recovery(&mut self, abandoned: Vec<GroupId>) {
         self.recovery = Some(abandoned);
     }
@@ -242,7 +243,7 @@ impl Master {
         MapDraft::new(self.map.clone(), self.next_group, self.policy.clone())
     }
 
-    /// Commits the working copy `draft` as the next epoch.
+    /// Installs `draft` as the next version of the shard map, and returns its epoch.
     fn begin_epoch(
         &mut self,
         mut draft: MapDraft,
@@ -254,7 +255,7 @@ impl Master {
         draft.update_member_epochs(&self.map);
         let author = author.map(|it| it[..it.floor_char_boundary(AUTHOR_MAX)].to_owned());
         let change = Change { author, ..Change::from_diff(&self.map, &draft.map, reason, at) };
-        draft.map.handovers.push(change.epoch, &change.ranges);
+        draft.map.handovers.push(change.epoch, &change.moved_ranges);
         self.history.push(change);
         MapDraft { map: self.map, next_group: self.next_group, policy: self.policy, .. } = draft;
         self.map.epoch

@@ -34,7 +34,7 @@ pub struct Policy {
     pub leader_zone: String,
     /// The command-line flags on which the nodes last agreed. Only changed flags apply, so a restart undoes no command.
     #[serde(skip)]
-    pub flags: Overrides,
+    pub flags: PolicyOverrides,
     /// Each node's zone. A node without an entry counts as its own zone.
     pub zones: BTreeMap<NodeId, String>,
     /// Nodes under maintenance: they are not replaced, and get no new replicas.
@@ -52,7 +52,7 @@ pub struct Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(missing_docs, reason = "the policy describes its fields")]
-pub struct Overrides {
+pub struct PolicyOverrides {
     pub replicas: Option<u8>,
     pub replace_after_s: Option<u32>,
     pub balances: Option<bool>,
@@ -64,7 +64,7 @@ pub struct Overrides {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyChange {
     /// The settings that change.
-    pub settings: Overrides,
+    pub settings: PolicyOverrides,
     /// Whether the settings come from the nodes' command-line flags.
     pub is_from_flags: bool,
     /// Nodes with their new zones. An empty name removes the zone.
@@ -108,7 +108,7 @@ impl Default for Policy {
     }
 }
 
-impl Overrides {
+impl PolicyOverrides {
     /// Returns the initial settings of a new cluster.
     pub fn for_new_cluster(balances: bool) -> Self {
         Self { replace_after_s: Some(REPLACE_AFTER_S), balances: Some(balances), ..Self::default() }
@@ -146,8 +146,8 @@ impl Overrides {
 }
 
 impl Policy {
-    /// Applies the settings that are set in `choices`.
-    pub fn apply_settings(&mut self, choices: &Overrides) {
+    /// Copies into the policy each setting that is `Some` in `choices`.
+    pub fn apply_settings(&mut self, choices: &PolicyOverrides) {
         self.replicas = choices.replicas.unwrap_or(self.replicas);
         self.replace_after_s = choices.replace_after_s.unwrap_or(self.replace_after_s);
         self.balances = choices.balances.unwrap_or(self.balances);
@@ -171,7 +171,7 @@ impl Policy {
     }
 
     /// Whether a group is spread over zones at least as well with `to` in the place of `from`.
-    pub(super) fn may_replace(&self, members: &[NodeId], from: NodeId, to: NodeId) -> bool {
+    pub(super) fn swap_keeps_zones(&self, members: &[NodeId], from: NodeId, to: NodeId) -> bool {
         !members.contains(&to)
             && self.in_zone(members, to, from) <= self.in_zone(members, from, from)
     }
@@ -189,16 +189,16 @@ impl Policy {
     }
 
     /// Computes the impact of losing each zone in addition to the `down` nodes, using the members in `map`.
-    pub fn zone_exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneLossImpact> {
+    pub fn zone_loss_impacts(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneLossImpact> {
         let counts = if self.zones.is_empty() { BTreeMap::new() } else { map.slot_counts() };
         let groups = map.all_groups().filter(|it| it.id.lane() == 0);
         let groups =
             groups.map(|it| (it.id, &it.members[..], counts.get(&it.id).copied().unwrap_or(0)));
-        self.zone_exposures_of(&groups.collect::<Vec<_>>(), down)
+        self.zone_loss_impacts_on(&groups.collect::<Vec<_>>(), down)
     }
 
     /// Computes the impact of losing each zone on `groups`, each given with its members and slot count.
-    pub fn zone_exposures_of(
+    pub fn zone_loss_impacts_on(
         &self,
         groups: &[(GroupId, &[NodeId], u16)],
         down: &[NodeId],

@@ -22,10 +22,10 @@ use super::{META, ShardMap, SlotRange};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// An outdated copy from a finished copy pass of an incoming migration. Used only if no group holds the slot.
-    Copied,
+    StaleCopy,
     /// The group has handed the slot over, but has not deleted its copy yet.
     Frozen,
-    /// The group serves the slot, but must hand it over in its current epoch.
+    /// The group serves the slot, but its current shard map epoch requires migrating the slot to another group.
     Leaving,
     /// The group serves the slot.
     Served,
@@ -33,24 +33,24 @@ pub enum State {
 
 /// A range of slots whose copies in one group have the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeldRange {
+pub struct HeldSlotRange {
     /// The first slot.
     pub first: u16,
     /// The last slot, inclusive; less than `SLOT_COUNT`.
     pub last: u16,
     /// The state of the group's copies.
     pub state: State,
-    /// The epoch in which the slots were frozen, or the group's epoch if they are not frozen.
+    /// The shard map epoch in which the slots were frozen for migration, or else the group's current epoch.
     pub epoch: u64,
 }
 
 /// All slot copies that one group holds, taken while none of them changes state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotInventory {
-    /// Whether the group was recovered, and so may have lost log entries.
-    pub is_recovered: bool,
+    /// Whether the group went through a forced quorum recovery, and so may have lost log entries.
+    pub is_force_recovered: bool,
     /// The slot ranges that the group holds, ascending.
-    pub ranges: Vec<HeldRange>,
+    pub ranges: Vec<HeldSlotRange>,
 }
 
 /// The slots that may have lost data in a recovery, ascending, each with its new owner.
@@ -66,7 +66,7 @@ pub struct LostSlots {
 
 /// The outcome of a recovery: one owner for each slot, and the possible data loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reconciliation {
+pub struct SlotReconciliation {
     /// The owner of every slot, ascending.
     pub owners: Vec<SlotRange>,
     /// The data that may have been lost.
@@ -77,18 +77,18 @@ pub struct Reconciliation {
 #[derive(Clone, Copy)]
 struct SlotCopy {
     group: GroupId,
-    is_recovered: bool,
+    is_force_recovered: bool,
     state: State,
     epoch: u64,
 }
 
-impl Reconciliation {
+impl SlotReconciliation {
     /// Gives each slot to the group with its newest copy, or to its owner in `map`. Needs every group's inventory.
     pub fn new(inventories: &BTreeMap<GroupId, &SlotInventory>, map: &ShardMap) -> Self {
         let mut newest: Vec<Option<SlotCopy>> = vec![None; usize::from(SLOT_COUNT)];
-        for (&group, &&SlotInventory { is_recovered, ref ranges }) in inventories {
-            for &HeldRange { first, last, state, epoch } in ranges {
-                let claim = SlotCopy { group, is_recovered, state, epoch };
+        for (&group, &&SlotInventory { is_force_recovered, ref ranges }) in inventories {
+            for &HeldSlotRange { first, last, state, epoch } in ranges {
+                let claim = SlotCopy { group, is_force_recovered, state, epoch };
                 for slot in (first..=last).filter_map(Slot::new) {
                     let (known, owner) = (&mut newest[slot.position()], map.group_of(slot));
                     if known.is_none_or(|known| known.recency_key(owner) < claim.recency_key(owner))
@@ -121,7 +121,7 @@ impl Reconciliation {
         self.owners[self.owners.partition_point(|run| run.1 < slot.number())].2
     }
 
-    /// Records `slots` in [`LostSlots::partly_applied`].
+    /// Marks `slots` as possibly having partly applied transactions; see [`LostSlots::partly_applied`].
     pub fn set_partly_applied(&mut self, slots: &SlotSet) {
         let owner_of = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
         self.losses.partly_applied = owner_ranges(&Slot::all().map(owner_of).collect::<Vec<_>>());
@@ -130,15 +130,16 @@ impl Reconciliation {
 }
 
 impl SlotCopy {
-    /// Returns a key that is higher for a newer copy. Its last two fields matter only if shard maps have diverged.
+    /// Returns a sort key that is higher for a newer copy of the slot. The key's last two fields matter only if shard
+    /// maps have diverged.
     fn recency_key(self, owner: GroupId) -> impl Ord {
-        let (is_slot, stays) = (self.state != State::Copied, self.state == State::Served);
-        (is_slot, self.epoch, stays, !self.is_recovered, self.group == owner)
+        let (is_slot, stays) = (self.state != State::StaleCopy, self.state == State::Served);
+        (is_slot, self.epoch, stays, !self.is_force_recovered, self.group == owner)
     }
 
     /// Whether the copy may be stale. A frozen slot may have been served by a destination that has since lost it.
     fn may_lack_writes(self) -> bool {
-        self.is_recovered || matches!(self.state, State::Copied | State::Frozen)
+        self.is_force_recovered || matches!(self.state, State::StaleCopy | State::Frozen)
     }
 }
 
@@ -176,16 +177,17 @@ mod tests {
     use super::*;
     use crate::layout_owners::tests::node_info;
 
-    /// Returns the owner of slot 7 and whether it may be stale, given the copies of g2 (recovered) and g3.
+    /// Returns which group keeps slot 7 and whether its data may be stale, given the slot's `copies` in group 2 (which
+    /// had a quorum recovery) and group 3.
     fn reconcile_slot(copies: [Option<(State, u64)>; 2]) -> (u32, bool) {
         let map = ShardMap::initial(vec![node_info(1)], 3).expect("valid");
         let inventory = |at: usize| {
-            let holding = |(state, epoch)| HeldRange { first: 7, last: 7, state, epoch };
+            let holding = |(state, epoch)| HeldSlotRange { first: 7, last: 7, state, epoch };
             let ranges = copies[at].map(holding).into_iter().collect();
-            SlotInventory { is_recovered: at == 0, ranges }
+            SlotInventory { is_force_recovered: at == 0, ranges }
         };
         let (two, three) = (inventory(0), inventory(1));
-        let all = Reconciliation::new(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
+        let all = SlotReconciliation::new(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
         let find = |runs: &[SlotRange]| runs.iter().find(|it| (it.0..=it.1).contains(&7)).copied();
         assert_eq!(find(&all.losses.emptied_slots).is_some(), copies == [None, None]);
         (find(&all.owners).expect("each has one").2.0, find(&all.losses.maybe_stale).is_some())
@@ -193,14 +195,14 @@ mod tests {
 
     #[test]
     fn the_newest_copy_is_kept() {
-        use State::{Copied, Frozen, Leaving, Served};
+        use State::{Frozen, Leaving, Served, StaleCopy};
         assert_eq!(reconcile_slot([Some((Served, 4)), Some((Served, 5))]), (3, false));
         assert_eq!(reconcile_slot([Some((Leaving, 5)), Some((Served, 5))]), (3, false));
         assert_eq!(reconcile_slot([Some((Frozen, 5)), Some((Leaving, 6))]), (3, false));
         assert_eq!(reconcile_slot([Some((Served, 4)), Some((Frozen, 8))]), (3, true));
         assert_eq!(reconcile_slot([Some((Served, 5)), Some((Frozen, 5))]), (2, true));
-        assert_eq!(reconcile_slot([Some((Copied, 9)), Some((Leaving, 5))]), (3, false));
-        assert_eq!(reconcile_slot([Some((Copied, 9)), None]), (2, true));
+        assert_eq!(reconcile_slot([Some((StaleCopy, 9)), Some((Leaving, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((StaleCopy, 9)), None]), (2, true));
         assert_eq!(reconcile_slot([None, None]), (1, false));
     }
 

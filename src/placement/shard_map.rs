@@ -7,7 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
-use super::handovers::{Handover, Handovers};
+use super::handovers::{Handover, HandoverHistory};
 use super::ranges::owner_ranges;
 use super::{Layout, META, PlacementError, SlotRange};
 
@@ -37,20 +37,20 @@ pub struct GroupInfo {
     pub born: u64,
     /// The epoch in which the map last changed the group's members, or created the group.
     pub members_epoch: u64,
-    /// The incarnations of the `founders` at the group's creation, ascending. Any other incarnation counts only once
-    /// the group's log names it. Empty in a new cluster, where none is known yet.
+    /// The data directory IDs of the `founders` at the group's creation, ascending. A member with any other ID counts
+    /// only once the group's log records it. Empty in a new cluster, where no ID is known yet.
     pub incarnations: Vec<(NodeId, Incarnation)>,
 }
 
 impl GroupInfo {
-    /// Creates a group in epoch `born` with the ascending `members`.
+    /// Builds the entry of a group created in shard map epoch `born`. `members` must be sorted.
     pub fn new(id: GroupId, members: Vec<NodeId>, preferred_leader: NodeId, born: u64) -> Self {
         let founders = members.clone();
         let (members_epoch, incarnations) = (born, Vec::new());
         Self { id, members, preferred_leader, founders, born, members_epoch, incarnations }
     }
 
-    /// Returns the incarnation that `founder` had when the group was created, if known.
+    /// Returns the data directory ID that the initial member `founder` had when the group was created, if known.
     pub fn incarnation_of(&self, founder: NodeId) -> Option<Incarnation> {
         let named = self.incarnations.iter().find(|named| named.0 == founder);
         named.map(|named| named.1)
@@ -80,7 +80,7 @@ pub struct ShardMap {
     /// The owner of each slot, `SLOT_COUNT` of them; each is in `groups`.
     pub(super) slots: Vec<GroupId>,
     /// The slot moves of recent epochs, including this one.
-    pub(super) handovers: Handovers,
+    pub(super) handovers: HandoverHistory,
 }
 
 /// The unvalidated fields of a shard map, as received from another node.
@@ -101,7 +101,7 @@ pub struct MapParts {
     /// How the slots are distributed over groups; see [`ShardMap::layout`].
     pub layout: Layout,
     /// The slot ranges as in [`ShardMap::ranges`], in any order.
-    pub ranges: Vec<SlotRange>,
+    pub slot_ranges: Vec<SlotRange>,
     /// The slot moves of recent epochs; see [`ShardMap::handovers`].
     pub handovers: Vec<Handover>,
 }
@@ -124,7 +124,7 @@ impl ShardMap {
             draining,
             leaving,
             layout,
-            ranges,
+            slot_ranges,
             handovers,
         } = parts;
         if !(1..=EPOCH_MAX).contains(&epoch) {
@@ -136,9 +136,9 @@ impl ShardMap {
             return Err(PlacementError::InvalidMetaId(meta.id));
         }
         check_members(&mut meta, &node_ids(&nodes))?;
-        let slots = checked_slots(&ranges, &groups)?;
+        let slots = owners_from_ranges(&slot_ranges, &groups)?;
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
-        let handovers = Handovers::try_new(epoch, handovers)?;
+        let handovers = HandoverHistory::try_new(epoch, handovers)?;
         let map =
             Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers };
         map.check_draining_and_leaving()?;
@@ -150,8 +150,8 @@ impl ShardMap {
         let Self { epoch, nodes, meta, draining, leaving, layout, .. } = self.clone();
         let groups = self.groups_and_lanes();
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
-        let (ranges, handovers) = (self.ranges(), self.handovers().cloned().collect());
-        MapParts { epoch, nodes, meta, groups, draining, leaving, layout, ranges, handovers }
+        let (slot_ranges, handovers) = (self.ranges(), self.handovers().cloned().collect());
+        MapParts { epoch, nodes, meta, groups, draining, leaving, layout, slot_ranges, handovers }
     }
 
     /// Returns the data groups and the extra lanes of multi-leader groups, ascending by ID.
@@ -180,7 +180,7 @@ impl ShardMap {
 
     /// Iterates over the slot moves of recent epochs, oldest first.
     pub fn handovers(&self) -> impl DoubleEndedIterator<Item = &Handover> {
-        self.handovers.list()
+        self.handovers.entries()
     }
 
     /// Returns the owning group of each slot, indexed by slot number.
@@ -188,7 +188,7 @@ impl ShardMap {
         &self.slots
     }
 
-    pub(super) fn owners_mut(&mut self) -> &mut [GroupId] {
+    pub(super) fn slot_owners_mut(&mut self) -> &mut [GroupId] {
         &mut self.slots
     }
 
@@ -223,7 +223,7 @@ impl ShardMap {
         std::iter::once(&self.meta).chain(&self.groups).chain(&self.lanes)
     }
 
-    /// Returns the lanes of a group, starting with lane 0, which is the group itself.
+    /// Returns the IDs of a group's Raft logs (lanes), starting with its own. Only a multi-leader group has several.
     pub fn lanes_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
         // A multi-leader group's lanes are numbered without gaps, so stop at the first missing one.
         let others = (1..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane));
@@ -271,7 +271,7 @@ impl ShardMap {
     }
 
     /// Returns the data groups that `node` runs on `core` when it has `smp` cores, ascending by ID.
-    pub fn groups_on(
+    pub fn groups_on_core(
         &self,
         node: NodeId,
         core: CoreId,
@@ -389,7 +389,7 @@ pub(super) fn check_members(
 }
 
 /// Expands `ranges` to per-slot owners, and checks that each slot has exactly one listed owner.
-fn checked_slots(
+fn owners_from_ranges(
     ranges: &[SlotRange],
     groups: &[GroupInfo],
 ) -> Result<Vec<GroupId>, PlacementError> {

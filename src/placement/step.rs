@@ -9,29 +9,29 @@ pub(super) const DESCRIPTION_BYTES_MAX: usize = 256;
 pub struct Step {
     /// The epoch that the step was planned on. The step is dropped if another command changes the map first.
     pub epoch: u64,
-    /// A human-readable description of the step and its reason.
+    /// A human-readable description of this automatic shard map change and of why it is needed.
     pub reason: String,
-    /// The change that the step makes.
+    /// The shard map change that this automatic repair or balancing step makes.
     pub action: Action,
 }
 
-/// What a [`Step`] does.
+/// The shard map change made by an automatic repair or balancing [`Step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Changes the members of groups.
+    /// Moves replicas by assigning new member nodes to the listed groups.
     Place {
         /// Each changed group with its new members, ascending.
         groups: Vec<(GroupId, Vec<NodeId>)>,
-        /// Nodes that count as replaced from now on.
+        /// The failed nodes to mark as replaced, so that they get no replicas until they return.
         lost_nodes: Vec<NodeId>,
     },
-    /// Gives a replaced node that has returned its share of the replicas again.
+    /// Assigns replicas again to a node that was replaced after a failure and has come back.
     ReinstateNode(NodeId),
     /// Adds a group without slots.
     AddGroup {
         /// The new group's members, ascending.
         members: Vec<NodeId>,
-        /// The nodes' incarnations, as in [`Command::Join`](super::Command::Join).
+        /// The incarnation (data directory ID) of each node, as in [`Command::Join`](super::Command::Join).
         incarnations: Vec<(NodeId, Incarnation)>,
     },
     /// Moves the slots that one group owns within the given ranges to another group.

@@ -9,7 +9,7 @@ use sunstar_base::NodeId;
 pub struct NodeTasks {
     /// The nodes to readmit with their new data directories.
     pub readmit: Vec<NodeId>,
-    /// The location below which to take a backup.
+    /// If set, the node must take a backup and store it under this directory or URL.
     pub back_up: Option<String>,
     /// Whether another node failed to find its earlier backups. If so, do not back up into a directory that has none.
     pub doubts_directory: bool,

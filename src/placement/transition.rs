@@ -8,9 +8,9 @@ use super::ShardMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotTransition {
     /// The gained slots, each with its previous owner.
-    pub gained: Vec<(Slot, GroupId)>,
-    /// The lost slots, each with its new owner.
-    pub lost: Vec<(Slot, GroupId)>,
+    pub gained_slots: Vec<(Slot, GroupId)>,
+    /// The slots that the group gives up, each with the group that receives it.
+    pub lost_slots: Vec<(Slot, GroupId)>,
 }
 
 impl SlotTransition {
@@ -20,8 +20,8 @@ impl SlotTransition {
         for slot in Slot::all() {
             match (before.group_of(slot), after.group_of(slot)) {
                 (was, is) if was == is => {}
-                (was, is) if is == group => transition.gained.push((slot, was)),
-                (was, is) if was == group => transition.lost.push((slot, is)),
+                (was, is) if is == group => transition.gained_slots.push((slot, was)),
+                (was, is) if was == group => transition.lost_slots.push((slot, is)),
                 _ => {}
             }
         }
@@ -30,7 +30,7 @@ impl SlotTransition {
 
     /// Whether the group neither gains nor loses a slot.
     pub fn is_empty(&self) -> bool {
-        self.gained.is_empty() && self.lost.is_empty()
+        self.gained_slots.is_empty() && self.lost_slots.is_empty()
     }
 }
 
@@ -50,14 +50,14 @@ mod tests {
         master.apply(&join(1, 1), WallTime(0)).expect("accepted");
         let after = master.latest();
         let transition_of = |group| SlotTransition::between_maps(&before, after, GroupId(group));
-        assert_eq!(transition_of(4).gained.len(), 4096);
-        assert_eq!(transition_of(4).lost, []);
+        assert_eq!(transition_of(4).gained_slots.len(), 4096);
+        assert_eq!(transition_of(4).lost_slots, []);
         for group in 1..=3 {
             let transition = transition_of(group);
-            assert_eq!(transition.gained, []);
-            assert!(transition.lost.iter().all(|&(_, to)| to == GroupId(4)));
-            let (from, lost) = (GroupId(group), transition.lost);
-            let taken = transition_of(4).gained.into_iter().filter(|&(_, was)| was == from);
+            assert_eq!(transition.gained_slots, []);
+            assert!(transition.lost_slots.iter().all(|&(_, to)| to == GroupId(4)));
+            let (from, lost) = (GroupId(group), transition.lost_slots);
+            let taken = transition_of(4).gained_slots.into_iter().filter(|&(_, was)| was == from);
             assert!(taken.map(|(slot, _)| slot).eq(lost.into_iter().map(|(slot, _)| slot)));
         }
         assert!(SlotTransition::between_maps(after, after, GroupId(1)).is_empty());

@@ -11,7 +11,7 @@ impl Raft {
     /// Applies the planted bugs that affect a replica's initial state.
     pub(crate) fn plant_startup_bugs(&mut self, now: Time) {
         if self.config.has_bug(Bug::RestartedVoterVotesAtOnce) {
-            self.vote_promise = VotePromise::at_start(now, None, self.config.election_timeout);
+            self.vote_promise = VotePromise::after_restart(now, None, self.config.election_timeout);
         }
         if self.config.has_bug(Bug::BlankReplicaVotesAtOnce) && self.doubt() == Some(Doubt::Blank) {
             self.recovery = None;

@@ -63,13 +63,13 @@ impl Raft {
         {
             return self.handle_hard_state_synced(request, output);
         }
-        if !self.is_admissible(&message) {
+        if !self.is_message_admissible(&message) {
             return;
         }
-        if let Some(id_source) = &mut self.id_source {
-            id_source.observe_message(now, &message);
+        if let Some(id_source) = &mut self.request_id_source {
+            id_source.mix_into_seed(now, &message);
         }
-        self.record_contact(now, message.from);
+        self.record_non_member_contact(now, message.from);
         self.wake(now);
         if self.shows_leader_resigned(&message) {
             self.handle_leader_loss(now, output);
@@ -117,8 +117,11 @@ impl Raft {
                 self.handle_append(now, from, previous, commit_index, entries, output);
             }
             MessageBody::AppendResponse { match_index, provisional, partial } => {
-                let ack =
-                    AppendAck { match_index, quorum_excluded: provisional, apply_lags: partial };
+                let ack = AppendAck {
+                    match_index,
+                    quorum_excluded: provisional,
+                    is_config_unapplied: partial,
+                };
                 self.handle_append_response(now, from, ack, output);
             }
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
@@ -171,7 +174,7 @@ impl Raft {
     /// Whether a message is addressed to this replica, and has a plausible sender and term.
     ///
     /// Non-members are admitted, because the local configuration may be out of date. Quorum counting excludes them.
-    fn is_admissible(&self, message: &Message) -> bool {
+    fn is_message_admissible(&self, message: &Message) -> bool {
         let own_vote = matches!(message.body, MessageBody::VoteResponse { .. });
         let node = self.config.node;
         message.to == node && (message.from != node || own_vote) && message.term <= TERM_MAX
@@ -202,8 +205,8 @@ impl Raft {
         output.messages_after_durable.push(self.build_message(message.from, body));
     }
 
-    /// Records a message's sender if it is not a member.
-    fn record_contact(&mut self, now: Time, from: NodeId) {
+    /// Remembers the sender of a message if it is not a group member, so that it may be sent a response.
+    fn record_non_member_contact(&mut self, now: Time, from: NodeId) {
         if from != self.config.node && !self.membership.current().is_member(from) {
             self.non_member_contacts.record(now, from);
         }
@@ -211,8 +214,8 @@ impl Raft {
 
     /// Retries or fails the requests that may have been lost when the connection to `peer` was reset.
     pub(crate) fn handle_peer_reset(&mut self, now: Time, peer: NodeId, output: &mut Output) {
-        self.forwarding.reset(peer, output);
-        self.requery_after_reset(peer, output);
+        self.forwarding.abandon_requests_to(peer, output);
+        self.retry_recovery_after_reset(peer, output);
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.forwarded_reads.fail_all(output);

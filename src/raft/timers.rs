@@ -63,7 +63,7 @@ impl Raft {
             }
             Role::Leader(_) => {
                 if !self.has_lost_quorum(now) {
-                    // Ending a transfer may resume a membership change, so the quorum is checked again below.
+                    // Aborting a leadership transfer may resume a membership change, so the quorum is checked again below.
                     self.expire_transfer(now, output);
                 }
                 if self.has_lost_quorum(now) {
@@ -78,14 +78,14 @@ impl Raft {
     }
 
     pub(crate) fn random_election_timeout(&mut self) -> Micros {
-        self.election_timeout_after(self.leader())
+        self.follower_election_timeout(self.leader())
     }
 
     /// Draws a randomised election timeout for a follower of `leader` (Raft, sections 5.2 and 9.3).
-    pub(crate) fn election_timeout_after(&mut self, leader: Option<NodeId>) -> Micros {
+    pub(crate) fn follower_election_timeout(&mut self, leader: Option<NodeId>) -> Micros {
         let timeout = self.config.election_timeout.0;
         let random = self.random.u64(0..timeout.max(1));
-        Micros(timeout + random + self.priority_delay(leader).0)
+        Micros(timeout + random + self.preferred_leader_head_start(leader).0)
     }
 
     /// Whether this replica is a leader that has failed check-quorum and must step down.

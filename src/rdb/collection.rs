@@ -34,7 +34,7 @@ pub struct Collection {
     lengths: Vec<[usize; 2]>,
     bytes: Vec<u8>,
     /// The expiry times of a hash's fields in milliseconds, up to the last field that has one; 0 for none.
-    deadlines: Vec<u64>,
+    field_expiries: Vec<u64>,
     /// A stream's counters and consumer groups, unless they are empty.
     stream: Option<Box<StreamState>>,
 }
@@ -45,7 +45,13 @@ pub(crate) const PACKED_BYTES_MAX: usize = 16 << 20;
 impl Collection {
     /// Creates an empty collection.
     pub const fn new(kind: Type) -> Self {
-        Self { kind, lengths: Vec::new(), bytes: Vec::new(), deadlines: Vec::new(), stream: None }
+        Self {
+            kind,
+            lengths: Vec::new(),
+            bytes: Vec::new(),
+            field_expiries: Vec::new(),
+            stream: None,
+        }
     }
 
     /// Returns the collection's type.
@@ -57,7 +63,7 @@ impl Collection {
     pub fn size(&self) -> usize {
         self.bytes.len()
             + size_of_val(self.lengths.as_slice())
-            + size_of_val(self.deadlines.as_slice())
+            + size_of_val(self.field_expiries.as_slice())
             + self.stream.as_deref().map_or(0, StreamState::memory_bytes)
     }
 
@@ -71,26 +77,26 @@ impl Collection {
     /// Appends a field that expires at `deadline`, in milliseconds since the Unix epoch, unless that is 0.
     pub fn push_expiring(&mut self, name: &[u8], value: &[u8], deadline: u64) {
         if deadline != 0 {
-            self.deadlines.resize(self.lengths.len(), 0);
-            self.deadlines.push(deadline);
+            self.field_expiries.resize(self.lengths.len(), 0);
+            self.field_expiries.push(deadline);
         }
         self.push(name, value);
     }
 
     /// Returns each element's expiry time, or 0 if it has none.
-    pub fn deadlines(&self) -> impl Iterator<Item = u64> {
-        self.deadlines.iter().copied().chain(iter::repeat(0)).take(self.lengths.len())
+    pub fn field_expiries(&self) -> impl Iterator<Item = u64> {
+        self.field_expiries.iter().copied().chain(iter::repeat(0)).take(self.lengths.len())
     }
 
     /// Whether any hash field has an expiry time.
-    pub const fn has_deadlines(&self) -> bool {
-        !self.deadlines.is_empty()
+    pub const fn has_expiring_fields(&self) -> bool {
+        !self.field_expiries.is_empty()
     }
 
     /// Adds `by_ms` to all field expiry times, clamped to the range that Redis accepts.
-    pub fn shift_deadlines(&mut self, by_ms: i64) {
-        for deadline in &mut self.deadlines {
-            *deadline = expiring_hash::shifted_deadline(*deadline, by_ms);
+    pub fn shift_expiries(&mut self, by_ms: i64) {
+        for deadline in &mut self.field_expiries {
+            *deadline = expiring_hash::shifted_expiry(*deadline, by_ms);
         }
     }
 
@@ -114,14 +120,14 @@ impl Collection {
 
     /// Returns the elements with their expiry times; for a stream, only its entries.
     pub(crate) fn output_elements(&self) -> impl Iterator<Item = Element<'_>> {
-        let all = self.elements().zip(self.deadlines());
+        let all = self.elements().zip(self.field_expiries());
         let written = all.skip(usize::from(self.kind == Type::Stream));
         written.map(|([name, value], deadline)| Element { name, value, deadline })
     }
 
     pub(crate) fn summary(&self) -> CollectionSummary {
         let mut outline = CollectionSummary::new(self.kind);
-        outline.add(self.output_elements());
+        outline.add_elements(self.output_elements());
         if let (Type::Stream, Some([_, last])) = (self.kind, self.elements().next()) {
             outline.set_last_id(StreamId::from_bytes(last));
         }

@@ -44,7 +44,7 @@ pub(crate) fn read_expiring_hash(
     for _ in 0..input.read_len()? {
         let mut deadline = match if is_valkey { 0 } else { input.read_len()? } {
             0 => 0,
-            later => valid_deadline(earliest.checked_add(later - 1)).ok_or(INVALID_HASH)?,
+            later => valid_expiry(earliest.checked_add(later - 1)).ok_or(INVALID_HASH)?,
         };
         let mut text = || match hash {
             Some(_) => input.read_string(),
@@ -85,12 +85,12 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
     }
 }
 
-fn valid_deadline(date: Option<u64>) -> Option<u64> {
+fn valid_expiry(date: Option<u64>) -> Option<u64> {
     date.filter(|&date| date <= EXPIRY_MS_MAX).map(|date| date.max(1))
 }
 
 /// Adds `by_ms` to a field's expiry time, clamped to the range that Redis accepts. 0, for no expiry, stays 0.
-pub fn shifted_deadline(deadline: u64, by_ms: i64) -> u64 {
+pub fn shifted_expiry(deadline: u64, by_ms: i64) -> u64 {
     if deadline == 0 { 0 } else { deadline.saturating_add_signed(by_ms).clamp(1, EXPIRY_MS_MAX) }
 }
 

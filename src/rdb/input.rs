@@ -17,8 +17,8 @@ pub(crate) struct Input<R> {
     pub(crate) position: u64,
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
-    /// The cluster version's rules. Values of a type that the version lacks are skipped.
-    pub(crate) rules: Rules,
+    /// The behaviours enabled by the cluster version. Values of a type that this version lacks are skipped.
+    pub(crate) version_rules: Rules,
 }
 
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
@@ -38,7 +38,7 @@ impl<R: Read> Input<R> {
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
-            rules: Rules::NEWEST,
+            version_rules: Rules::NEWEST,
         }
     }
 
@@ -48,7 +48,7 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut bytes = [0; N];
-        self.fill(&mut bytes)?;
+        self.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
@@ -101,7 +101,7 @@ impl<R: Read> Input<R> {
         let mut buffer = [0; 512];
         while count > 0 {
             let step = checked_length(count, buffer.len()).unwrap_or(buffer.len());
-            self.fill(&mut buffer[..step])?;
+            self.read_exact(&mut buffer[..step])?;
             count -= step as u64;
         }
         Ok(())
@@ -152,7 +152,7 @@ impl<R: Read> Input<R> {
 
     fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![0; count.min(VALUE_MAX)];
-        self.fill(&mut bytes)?;
+        self.read_exact(&mut bytes)?;
         // Grow gradually, so that a corrupt length allocates at most twice the bytes that the input really has.
         while let (start, left @ 1..) = (bytes.len(), count - bytes.len()) {
             if start == bytes.capacity() {
@@ -165,7 +165,7 @@ impl<R: Read> Input<R> {
     }
 
     /// Reads exactly `bytes.len()` bytes. The instructions charged to the meter include the cost of parsing short strings.
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
+    fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.read_metered(bytes, 2)
     }
 

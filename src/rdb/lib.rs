@@ -5,7 +5,8 @@
 //! payload:  type value   version (2 bytes)   CRC-64
 //! ```
 //!
-//! [`Reader`] and [`Writer`] stream: the first holds one key at a time, the second one run of elements. Strings and collections are decoded. Other types carry no
+//! [`Reader`] and [`Writer`] stream: the first holds one key at a time, the second one run of elements. Strings and
+//! collections are decoded. Other types carry no
 //! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
 //! decode it there; the compiler then points at `RESTORE` and the importer.
 //!
@@ -30,7 +31,7 @@ mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
-pub use expiring_hash::shifted_deadline;
+pub use expiring_hash::shifted_expiry;
 pub use reader::{Item, Reader, Record};
 pub use stream_id::StreamId;
 pub use stream_state::{Consumer, ConsumerGroup, PendingEntry, StreamState};

@@ -13,7 +13,7 @@ const END_MARKER: &[u8] = &[0xFF];
 /// Indicates that the length is in the next four bytes.
 const LONG_LENGTH_TAG: u8 = 0xFE;
 
-/// Passes on an unpacked string as a single element.
+/// Passes a plain string (not a listpack or other packed encoding) to `take` as a single element.
 pub(crate) fn decode_unpacked(bytes: &[u8], take: ElementVisitor<'_>) -> Option<()> {
     take(bytes)
 }

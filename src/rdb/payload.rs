@@ -16,14 +16,14 @@ use crate::{
 };
 
 /// The maximum number of bytes that a payload adds to its string: type, length, version and checksum.
-const OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
+const DUMP_OVERHEAD_MAX: usize = 1 + 5 + 2 + 8;
 
 /// The RDB version of Redis 7.2, the newest that both Redis and Valkey accept.
 const VERSION: u16 = 11;
 
 /// Encodes a string as a `DUMP` payload.
 pub fn dump_string(value: &[u8]) -> Vec<u8> {
-    let mut payload = Vec::with_capacity(value.len() + OVERHEAD_MAX);
+    let mut payload = Vec::with_capacity(value.len() + DUMP_OVERHEAD_MAX);
     payload.push(code::TYPE_STRING);
     push_string(&mut payload, value);
     append_footer(payload)
@@ -64,7 +64,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
 }
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
-pub fn has_deadlines(payload: &[u8]) -> bool {
+pub fn has_expiring_fields(payload: &[u8]) -> bool {
     payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
@@ -144,7 +144,7 @@ fn decode_payload(
 ) -> Result<Value, Error> {
     let (body, version) = verify_footer(payload, version_max)?;
     let mut input = Input::new(body);
-    (input.string_bytes_max, input.rules) = (text_max, rules);
+    (input.string_bytes_max, input.version_rules) = (text_max, rules);
     if version_max <= REDIS_7_4 {
         input.listpack_decoder = packed::decode_listpack_unchecked;
     }

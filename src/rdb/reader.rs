@@ -17,7 +17,7 @@ pub struct Reader<R> {
     /// The database of the keys that follow.
     database: u64,
     is_aof_base: bool,
-    stream_database: u64,
+    replication_database: u64,
     /// The key whose value could not be read.
     failed_key: Option<Vec<u8>>,
 }
@@ -69,7 +69,7 @@ impl<R: Read> Reader<R> {
                 version,
                 database: 0,
                 is_aof_base: false,
-                stream_database: 0,
+                replication_database: 0,
                 failed_key: None,
             }),
             version => Err(Error::UnknownVersion(version)),
@@ -88,8 +88,8 @@ impl<R: Read> Reader<R> {
 
     /// Returns the initial database of the replication stream that follows. Only a replica's stream may start without
     /// `SELECT`.
-    pub const fn stream_database(&self) -> u64 {
-        self.stream_database
+    pub const fn replication_database(&self) -> u64 {
+        self.replication_database
     }
 
     /// Returns the file's RDB version if it is newer than all known versions.
@@ -122,7 +122,9 @@ impl<R: Read> Reader<R> {
                     let number = value.and_then(|it| u64::try_from(decimal::read(&it)?).ok());
                     match (name.as_deref(), number) {
                         (Some(b"aof-base"), Some(1..)) => self.is_aof_base = true,
-                        (Some(b"repl-stream-db"), Some(number)) => self.stream_database = number,
+                        (Some(b"repl-stream-db"), Some(number)) => {
+                            self.replication_database = number;
+                        }
                         _ => {}
                     }
                 }

@@ -52,11 +52,11 @@ pub(crate) fn read_stream(
         }
     }
     let (length, last) = (input.read_len()?, StreamId::new(input.read_len()?, input.read_len()?));
-    if input.rules.has_consumer_groups() {
+    if input.version_rules.has_consumer_groups() {
         let budget = total_bytes_max.saturating_sub(decoder.stream.size());
         match stream_state::read_stream_state(input, code, length, budget)? {
             Some(mut state) => {
-                if code == stream_state::STREAM_V1 && input.rules.estimates_entries_read() {
+                if code == stream_state::STREAM_V1 && input.version_rules.estimates_entries_read() {
                     let first =
                         decoder.stream.elements().nth(1).map(|[id, _]| StreamId::from_bytes(id));
                     for group in &mut state.groups {
@@ -130,7 +130,8 @@ impl Decoder {
                 self.push_entry(id, &call_of(fields))?;
             }
         }
-        // Count every node against the limit. Otherwise nodes of deleted entries could be decompressed without bound.
+        // Count each listpack node against the size limit. Otherwise nodes of deleted entries could be decompressed
+        // without bound.
         self.total_bytes_max = self.total_bytes_max.saturating_sub(node.len());
         self.is_too_large |= self.total_bytes_max == 0;
         Some(())
@@ -138,7 +139,8 @@ impl Decoder {
 
     fn push_entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
         self.last_entry_id = (id > self.last_entry_id && !fields.is_empty()).then_some(id)?;
-        // Report the decoded size as work done: the meter counts only payload bytes, in which entries share field names.
+        // Report CPU work for the decoded size, because the instruction meter has counted only the encoded bytes, in
+        // which entries share field names.
         sunstar_meter::tick(fields.len() as u64 / 8);
         self.stream.push(&id.to_bytes(), fields);
         self.is_too_large =
@@ -162,7 +164,7 @@ pub(crate) fn has_versioned_encoding(fields: &[u8]) -> bool {
     arguments_of(fields).into_iter().flatten().any(packed::has_versioned_encoding)
 }
 
-/// Writes stream entries as listpack nodes, as many as [`CollectionSummary::add`](crate::CollectionSummary::add) counted.
+/// Writes stream entries as listpack nodes, as many as [`CollectionSummary::add_elements`](crate::CollectionSummary::add_elements) counted.
 pub(crate) fn write_nodes<'a>(
     entries: impl Iterator<Item = Element<'a>>,
     out: &mut impl Output,

@@ -40,7 +40,7 @@ const CONSUMERS_V3_LAYOUT: LayoutField =
 /// The layout of the idempotency state of `XADD … IDMP`: two settings, each producer's recent IDs, and two counters.
 const PRODUCERS_LAYOUT: &[LayoutField] =
     &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
-/// The idempotency state with Redis' default settings and no producer.
+/// A stream's state for deduplicating `XADD`s, with Redis' default settings and no producers.
 const EMPTY_IDEMPOTENCY_STATE: [u64; 5] = [100, 100, 0, 0, 0];
 
 /// A stream's counters and consumer groups.
@@ -136,9 +136,9 @@ pub(crate) fn read_stream_state(
         state.max_deleted_id = StreamId::new(input.read_len()?, input.read_len()?);
         state.removed_count = input.read_len()?.saturating_sub(length);
     }
-    let mut decoder = Decoder { input, type_code, free_bytes: Some(bytes_max) };
+    let mut decoder = Decoder { input, type_code, remaining_budget: Some(bytes_max) };
     state.groups = decoder.read_list(Decoder::read_group)?;
-    let fits = decoder.free_bytes.is_some();
+    let fits = decoder.remaining_budget.is_some();
     skip_fields(input, if type_code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
     if fits && !are_distinct(state.groups.iter().map(|it| &it.name)) {
         return Err(INVALID_GROUP);
@@ -166,7 +166,7 @@ struct Decoder<'a, R> {
     input: &'a mut Input<R>,
     type_code: u8,
     /// The remaining memory limit in bytes; `None` once it is exceeded, after which the rest is read and discarded.
-    free_bytes: Option<usize>,
+    remaining_budget: Option<usize>,
 }
 
 impl<R: Read> Decoder<'_, R> {
@@ -192,7 +192,7 @@ impl<R: Read> Decoder<'_, R> {
             if self.type_code >= STREAM_V5 { self.read_list(Self::read_id)? } else { Vec::new() };
         let mut group =
             ConsumerGroup { name, last_id, entries_read, consumers, pending, unowned_pending };
-        if self.free_bytes.is_some() {
+        if self.remaining_budget.is_some() {
             assign_owners(&mut group, &owned).ok_or(INVALID_GROUP)?;
         }
         Ok(group)
@@ -214,16 +214,19 @@ impl<R: Read> Decoder<'_, R> {
         for _ in 0..self.input.read_len()? {
             meter::charge(PENDING_ENTRY_COST);
             let item = read(self)?;
-            self.free_bytes = self.free_bytes.and_then(|free| free.checked_sub(size_of::<T>()));
-            items.extend(self.free_bytes.map(|_| item));
+            self.remaining_budget =
+                self.remaining_budget.and_then(|free| free.checked_sub(size_of::<T>()));
+            items.extend(self.remaining_budget.map(|_| item));
         }
         Ok(items)
     }
 
     fn read_name(&mut self) -> Result<Vec<u8>, Error> {
-        let name =
-            self.input.string_up_to(self.free_bytes.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
-        self.free_bytes = self.free_bytes.and_then(|free| free.checked_sub(name.as_ref()?.len()));
+        let name = self
+            .input
+            .string_up_to(self.remaining_budget.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
+        self.remaining_budget =
+            self.remaining_budget.and_then(|free| free.checked_sub(name.as_ref()?.len()));
         Ok(name.unwrap_or_default())
     }
 

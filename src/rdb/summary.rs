@@ -1,7 +1,7 @@
 //! Writes a collection in chunks of elements, so that it need not fit in memory.
 //!
 //! Every encoding begins with a count, and the choice of encoding depends on the elements. So there are two passes over
-//! the chunks: first by [`CollectionSummary::add`], and then by the writer.
+//! the chunks: first by [`CollectionSummary::add_elements`], and then by the writer.
 
 use crate::output::{Output, push_length, push_number, push_string};
 use crate::{StreamId, StreamState, Type, expiring_hash, stream, stream_state};
@@ -45,7 +45,7 @@ impl CollectionSummary {
     }
 
     /// Records the next chunk of elements. For a stream, the chunks must contain only entries.
-    pub fn add<'a>(&mut self, run: impl Iterator<Item = Element<'a>>) {
+    pub fn add_elements<'a>(&mut self, run: impl Iterator<Item = Element<'a>>) {
         let mut node_bytes = stream::LISTPACK_TARGET_BYTES;
         for Element { name, value, deadline } in run {
             if deadline != 0 {

@@ -72,7 +72,7 @@ fn collection_item(name: &str, kind: Type, elements: &str) -> Item {
 fn sorted_by_name(mut item: Item) -> Item {
     if let Item::Key(Record { value: Value::Collection(collection), .. }) = &mut item {
         let unsorted = std::mem::replace(collection, Collection::new(collection.kind()));
-        let mut elements: Vec<_> = unsorted.elements().zip(unsorted.deadlines()).collect();
+        let mut elements: Vec<_> = unsorted.elements().zip(unsorted.field_expiries()).collect();
         elements.sort_by_key(|([name, _], _)| *name);
         for ([name, value], deadline) in elements {
             collection.push_expiring(name, value, deadline);

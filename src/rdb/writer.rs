@@ -109,7 +109,7 @@ impl<W: Write> Writer<W> {
     ) -> io::Result<()> {
         let (outline, state) = (value.summary(), value.stream_state());
         let mut open = self.begin_collection(key, &outline, state, expiry_ms);
-        open.add(value.output_elements())?;
+        open.write_elements(value.output_elements())?;
         open.end(state)
     }
 
@@ -191,11 +191,11 @@ pub struct CollectionWriter<'a, W> {
 }
 
 impl<W: Write> CollectionWriter<'_, W> {
-    /// Writes the next chunk of elements. The chunks must match those passed to `CollectionSummary::add`.
+    /// Writes the next chunk of elements. The chunks must match those passed to `CollectionSummary::add_elements`.
     ///
     /// # Errors
     /// If the sink fails.
-    pub fn add<'e>(&mut self, run: impl Iterator<Item = Element<'e>>) -> io::Result<()> {
+    pub fn write_elements<'e>(&mut self, run: impl Iterator<Item = Element<'e>>) -> io::Result<()> {
         let Writer { out, is_for_redis_8_8, .. } = &mut *self.writer;
         self.summary.write_chunk(self.type_code, run, out, *is_for_redis_8_8);
         out.take_result()

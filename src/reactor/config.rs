@@ -65,7 +65,7 @@ impl ReactorConfig {
     /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
         wal::LogConfig {
-            identity: self.identity(),
+            owner: self.identity(),
             segment_bytes: self.segment_bytes,
             seed: self.log_salt_seed,
         }
@@ -120,7 +120,7 @@ pub enum RecoverError {
         /// The group whose log has the entry.
         group: GroupId,
     },
-    /// The disk holds a group that was added after the only map that the node has.
+    /// The node's shard map file is missing: its log holds a group that only a later map lists.
     #[error(
         "the log holds {group}, which only a later shard map names, and the file `map` is missing from the data \
          directory. Nothing was deleted. Put it back, or save another node's answer to `GET /map` there"

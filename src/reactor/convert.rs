@@ -33,7 +33,7 @@ pub(crate) fn record_to_entry(record: wal::EntryRecord) -> Option<raft::Entry> {
 fn entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
     let raised =
         Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::raised_version);
-    raised.map_or(kind_number(kind), upgrade_entry_kind)
+    raised.map_or(entry_kind_number(kind), upgrade_entry_kind)
 }
 
 /// Returns the kind number of an entry that upgrades its group to `version`, which is at least 2.
@@ -41,11 +41,11 @@ const fn upgrade_entry_kind(version: ClusterVersion) -> u8 {
     version.0 + 1
 }
 
-/// The highest kind of entry that this program knows.
+/// The highest number of a log entry kind that this release can decode.
 const ENTRY_KIND_MAX: u8 = upgrade_entry_kind(ClusterVersion::NEWEST);
 
 /// The numbers of `EntryKind` in `schema/peer.fbs` and `schema/log.md`.
-pub(crate) fn kind_number(kind: EntryKind) -> u8 {
+pub(crate) fn entry_kind_number(kind: EntryKind) -> u8 {
     match kind {
         EntryKind::Command => 0,
         EntryKind::Noop => 1,
@@ -98,7 +98,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
         MessageBody::TimeoutNow => PeerBody::TimeoutNow,
         MessageBody::WhoLeads => PeerBody::WhoLeads,
         MessageBody::Propose { request, kind, payload } => {
-            PeerBody::Propose { request: *request, kind: kind_number(*kind), payload }
+            PeerBody::Propose { request: *request, kind: entry_kind_number(*kind), payload }
         }
         MessageBody::ProposeResponse { request, result } => {
             PeerBody::ProposeResponse { request: *request, result: result.map_err(refusal_to_wire) }
@@ -152,8 +152,8 @@ pub(crate) enum IncomingMessage<'a> {
     SnapshotChunk(Chunk<'a>),
     SnapshotAck(ChunkAck),
     GroupLocation(GroupLocation),
-    /// A message that its handler takes in the wire format.
-    Verbatim(PeerBody<'a>),
+    /// A peer message that is passed to its handler unconverted, in the wire format.
+    Unconverted(PeerBody<'a>),
 }
 
 /// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
@@ -184,7 +184,7 @@ pub(crate) fn from_wire(
         | PeerBody::Users(_)
         | PeerBody::PubSub(_)
         | PeerBody::Map { .. }
-        | PeerBody::Movement { .. }) => return Some(IncomingMessage::Verbatim(body)),
+        | PeerBody::Movement { .. }) => return Some(IncomingMessage::Unconverted(body)),
         PeerBody::Unknown { .. } => return None,
         PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
             let entries = copy_entries(previous_index, entries)?;
@@ -250,7 +250,7 @@ fn copy_entries(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::En
 }
 
 /// The state machine's command for a client's write; `None` if its kind is not known here.
-pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<kv::Command<'a>> {
+pub(crate) fn to_kv_command<'a>(operation: &wire_client::Operation<'a>) -> Option<kv::Command<'a>> {
     let (key, value) = (operation.key, operation.value);
     let expected = || (operation.flags & FLAG_EXPECT_ABSENT == 0).then_some(operation.expected);
     let command = match operation.kind {

@@ -34,13 +34,13 @@ const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 pub(crate) struct Core {
     pub config: ReactorConfig,
     /// Whether the data directory was created to join a cluster that was already running.
-    pub has_joined: bool,
+    pub joined_existing_cluster: bool,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
     /// A newer shard map whose write to disk is overdue. It is used only for moving slots.
     pub overdue_map: Option<Rc<ShardMap>>,
     /// The messages to send to other cores of this node at the end of the event-loop turn.
-    pub core_sends: Vec<CoreSend>,
+    pub mesh_sends: Vec<CoreSend>,
     /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
     pub inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `last_usage`.
@@ -76,13 +76,13 @@ impl Core {
         let directory = GroupDirectory::new(&map);
         let run_id = config.seed.rotate_left(32) ^ config.wall_offset;
         Self {
-            has_joined: false,
+            joined_existing_cluster: false,
             broker: Broker::new(config.core, config.smp, run_id),
             memory: CoreMemory::new(&config),
             config,
             map,
             overdue_map: None,
-            core_sends: Vec::new(),
+            mesh_sends: Vec::new(),
             inbox_bytes: 0,
             directory,
             persistence,
@@ -143,7 +143,7 @@ impl Core {
 
     /// Frees the memory of discarded state machines, up to the limit for one event-loop turn.
     pub(crate) fn reclaim_memory(&mut self, now: Time) {
-        self.snapshots.discard_ended(&mut self.garbage);
+        self.snapshots.free_ended_transfers(&mut self.garbage);
         if !self.garbage.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
             let more = self.garbage.free(KEYS_FREED_PER_TURN);
             let held = !self.garbage.is_empty();
@@ -163,13 +163,13 @@ impl Core {
     }
 
     /// Returns the cluster version to which the groups led by this core should be upgraded.
-    pub(crate) fn target_version(&self) -> ClusterVersion {
+    pub(crate) fn target_cluster_version(&self) -> ClusterVersion {
         self.cluster_version().min(self.peers.versions.newest)
     }
 
     pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
         let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
-        self.core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
+        self.mesh_sends.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
     /// Asks all monitored nodes for a group's members and leader, by sending them this core's view. A node with a newer
@@ -211,7 +211,7 @@ impl Core {
 
     /// Returns the limit on the total bytes of the node's states, received snapshots and copy-on-write images. Images
     /// get a minimum budget even beyond the limit.
-    pub(crate) const fn footprint_max(&self) -> u64 {
+    pub(crate) const fn memory_footprint_max(&self) -> u64 {
         self.config.memory_max.saturating_add(self.config.memory_max / 5 * MEMORY_OVERSHOOT_FIFTHS)
     }
 }

@@ -47,7 +47,7 @@ pub struct Effects {
     /// Replies to the connections of this core's Redis gateway, one entry per connection.
     pub local_replies: Vec<LocalReplies>,
     /// Connections to close, after their reply if any.
-    pub closes: Vec<CloseConnection>,
+    pub connections_to_close: Vec<CloseConnection>,
     /// Chunks of snapshots to write.
     pub snapshot_writes: Vec<SnapshotWrite>,
     /// Answers to administrators.
@@ -87,7 +87,7 @@ impl Effects {
             && self.core_sends.is_empty()
             && self.replies.is_empty()
             && self.local_replies.is_empty()
-            && self.closes.is_empty()
+            && self.connections_to_close.is_empty()
             && self.snapshot_writes.is_empty()
             && self.admin_answers.is_empty()
             && self.admin_unanswered.is_empty()
@@ -212,12 +212,12 @@ pub enum CoreMessage {
     PubSub(Box<Packet>),
     /// A newer cluster version is in force.
     VersionInForce {
-        /// The version in force.
+        /// The cluster version that is now active.
         version: ClusterVersion,
     },
     /// A cluster version is in force, and the sender has confirmed it rather than only read it from snapshots.
-    VersionTrusted {
-        /// The version in force.
+    VersionConfirmed {
+        /// The cluster version that is now active.
         version: ClusterVersion,
     },
     /// A message between a lane and the replica that has its group's state machine.
@@ -231,7 +231,7 @@ pub enum CoreMessage {
     SlotMigration {
         /// The group whose leader gets the message.
         group: GroupId,
-        /// A frame of kind `Movement`.
+        /// The slot migration message, encoded as a frame of kind `Movement`.
         bytes: AlignedBuf,
     },
 }
@@ -285,7 +285,7 @@ pub struct SnapshotWrite {
 /// The answer to `Input::AdminGroup` or `Input::Placement`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminAnswer {
-    /// The ticket of the request.
+    /// The ID that the caller gave the admin request.
     pub ticket: u64,
     /// The result of the request.
     pub answer: AdminOutcome,

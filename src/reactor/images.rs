@@ -16,32 +16,32 @@ use std::ops::Range;
 
 use sunstar_base::collections::{ColdSort, VecSet};
 use sunstar_base::{GroupId, Micros, Time};
-use sunstar_kv::SNAPSHOT_PAGES;
+use sunstar_kv::SNAPSHOT_PAGE_COUNT;
 
 use crate::backups::Backups;
 use crate::host::Host;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::movement::turn::drop_export;
 use crate::planted::{PlantedBug, is_planted};
 use crate::snapshots::transfer::abort_snapshot_send;
-use crate::state::memory::image_cost::{Cost, ImageUse};
+use crate::state::memory::image_cost::{ImageCost, ImageUse};
 
-/// The image pages measured per step. Steps use the shorter interval below while images may exceed their budget.
+/// The pages of copy-on-write images whose memory cost is measured per step. Steps use the shorter interval below while
+/// images may exceed their budget.
 const PAGES_PER_MEASUREMENT: usize = 8;
 const MEASUREMENT_INTERVALS: (Micros, Micros) = (Micros::from_millis(2), Micros::from_millis(30));
 
-/// All pages are measured each time the log grows by the node's memory divided by this. The fraction is small because
-/// one write copies a block of several keys.
-const RESCAN_LOG_DIVISOR: u64 = 128;
+/// The memory cost of all copy-on-write images is remeasured each time the log grows by the node's memory divided by
+/// this. The fraction is small because one write copies a block of several keys.
+const LOG_GROWTH_RESCAN_DIVISOR: u64 = 128;
 
 /// Tracks and limits the memory cost of a core's copy-on-write images.
 #[derive(Debug, Default)]
 pub(crate) struct CowImageLimiter {
-    /// The page that is measured next, and how many pages are yet to be measured since the last
-    /// write.
+    /// The next state page whose copy-on-write cost is measured, and the pages left to measure since the last write.
     next_page: usize,
     remaining_pages: usize,
-    /// The bytes logged and the commands applied at the last step.
+    /// The total bytes logged and commands applied at the last measurement, to detect writes since then.
     last_write_totals: (u64, u64),
     /// When the next measurement step is due, if one is needed.
     next_step_at: Option<Time>,
@@ -49,7 +49,7 @@ pub(crate) struct CowImageLimiter {
     last_step_at: Time,
     may_exceed_budget: bool,
     /// The groups that could not be measured because a long-running command had suspended their state.
-    skipped_groups: VecSet<GroupId>,
+    unmeasured_groups: VecSet<GroupId>,
     /// The groups that apply no entries until their copy-on-write images use less memory.
     paused_groups: VecSet<GroupId>,
 }
@@ -61,32 +61,41 @@ impl CowImageLimiter {
     pub(crate) fn enforce_budget(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         backups: &mut Backups,
         now: Time,
     ) {
-        let has_images =
-            host.core.snapshots.has_images() || backups.has_images() || movement.has_exports();
+        let has_images = host.core.snapshots.holds_cow_images()
+            || backups.has_images()
+            || movement.has_exports();
         if has_images || self.next_step_at.is_some() || host.core.memory.image_bytes > 0 {
             self.step(host, movement, backups, now);
         }
     }
 
-    fn step(&mut self, host: &mut Host, movement: &mut Movement, backups: &mut Backups, now: Time) {
+    fn step(
+        &mut self,
+        host: &mut Host,
+        movement: &mut SlotMover,
+        backups: &mut Backups,
+        now: Time,
+    ) {
         let Host { core, replicas, replica_indices, .. } = host;
-        let skipped = self.skipped_groups.len();
-        self.skipped_groups.retain(|group| replicas[replica_indices[group]].machine.is_suspended());
-        let has_call_ended = self.skipped_groups.len() < skipped;
-        let seen = (core.persistence.totals().1, core.outbox.executor.counters.commands);
+        let skipped = self.unmeasured_groups.len();
+        self.unmeasured_groups
+            .retain(|group| replicas[replica_indices[group]].machine.is_suspended());
+        let has_call_ended = self.unmeasured_groups.len() < skipped;
+        let seen = (core.persistence.write_stats().1, core.outbox.executor.counters.commands);
         let budget = core.image_budget();
         if seen != self.last_write_totals || has_call_ended {
-            self.remaining_pages = SNAPSHOT_PAGES;
+            self.remaining_pages = SNAPSHOT_PAGE_COUNT;
         }
         let page_bytes =
-            (core.config.memory_max / RESCAN_LOG_DIVISOR / SNAPSHOT_PAGES as u64).max(1);
+            (core.config.memory_max / LOG_GROWTH_RESCAN_DIVISOR / SNAPSHOT_PAGE_COUNT as u64)
+                .max(1);
         let pages_due =
             usize::try_from((seen.0 - self.last_write_totals.0) / page_bytes).unwrap_or(usize::MAX);
-        let pages_due = if has_call_ended { SNAPSHOT_PAGES } else { pages_due };
+        let pages_due = if has_call_ended { SNAPSHOT_PAGE_COUNT } else { pages_due };
         let pause = if self.may_exceed_budget || core.memory.image_bytes == 0 {
             MEASUREMENT_INTERVALS.0
         } else {
@@ -102,11 +111,11 @@ impl CowImageLimiter {
         let (first, end) = (self.next_page, self.next_page + count);
         (self.last_write_totals, self.last_step_at, self.next_step_at) = (seen, now, None);
         (self.next_page, self.remaining_pages) =
-            (end % SNAPSHOT_PAGES, self.remaining_pages - count);
+            (end % SNAPSHOT_PAGE_COUNT, self.remaining_pages - count);
         let mut costs =
-            self.measure_costs(host, movement, backups, now, first..end.min(SNAPSHOT_PAGES));
-        if end > SNAPSHOT_PAGES {
-            costs = self.measure_costs(host, movement, backups, now, 0..end - SNAPSHOT_PAGES);
+            self.measure_costs(host, movement, backups, now, first..end.min(SNAPSHOT_PAGE_COUNT));
+        if end > SNAPSHOT_PAGE_COUNT {
+            costs = self.measure_costs(host, movement, backups, now, 0..end - SNAPSHOT_PAGE_COUNT);
         }
         let smp = u64::from(host.core.config.smp);
         host.core.memory.image_bytes = costs.iter().map(|cost| cost.bytes).sum();
@@ -116,21 +125,21 @@ impl CowImageLimiter {
             self.remaining_pages = 0;
         }
         let paused = shrink_to_budget(host, backups, now, costs);
-        self.pause_groups(host, paused);
+        self.set_paused_groups(host, paused);
         if self.remaining_pages > 0 || !self.paused_groups.is_empty() {
             self.next_step_at = Some(now + pause);
         }
     }
 
-    /// Measures these `pages` of all images, and returns what each image costs.
+    /// Measures the given `pages` of all copy-on-write state images, and returns each image's memory cost.
     fn measure_costs(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         backups: &mut Backups,
         now: Time,
         pages: Range<usize>,
-    ) -> Vec<Cost> {
+    ) -> Vec<ImageCost> {
         let mut costs = Vec::new();
         movement.measure_exports(host, now, &mut costs);
         let Host { core, replicas, replica_indices, .. } = host;
@@ -140,17 +149,17 @@ impl CowImageLimiter {
         core.snapshots.measure_image_costs(now, &state, &pages, &mut costs);
         backups.measure_images(now, &state, &pages, &mut costs);
         let skipped = costs.iter().map(|cost| cost.group).filter(|&group| state(group).is_none());
-        self.skipped_groups.extend(skipped.filter(|&group| machine(group).is_some()));
+        self.unmeasured_groups.extend(skipped.filter(|&group| machine(group).is_some()));
         costs
     }
 
     /// Pauses applying in the `paused` groups, and resumes it in all others.
-    fn pause_groups(&mut self, host: &mut Host, paused: VecSet<GroupId>) {
+    fn set_paused_groups(&mut self, host: &mut Host, paused: VecSet<GroupId>) {
         let before = std::mem::take(&mut self.paused_groups);
         for group in before.symmetric_difference(&paused) {
             let Some(i) = host.index_of(group) else { continue };
             host.touch(i).memory.apply_gate.is_paused = paused.contains(&group);
-            host.merges.schedule_merge(group);
+            host.merge_queues.schedule_merge(group);
         }
         self.paused_groups = paused;
     }
@@ -160,12 +169,12 @@ impl CowImageLimiter {
     }
 }
 
-/// Frees image memory that exceeds the budget. Returns the groups that must pause because their images are kept.
+/// Frees copy-on-write image memory over budget. Returns the groups that must pause applying to keep theirs.
 fn shrink_to_budget(
     host: &mut Host,
     backups: &mut Backups,
     now: Time,
-    mut costs: Vec<Cost>,
+    mut costs: Vec<ImageCost>,
 ) -> VecSet<GroupId> {
     let (core, budget) = (host.core.memory.image_bytes, host.core.image_budget());
     let mut excess = core.saturating_sub(budget);
@@ -188,8 +197,8 @@ fn shrink_to_budget(
     costs.iter().filter(|cost| excess > 0 && cost.bytes > 0).map(|cost| cost.group).collect()
 }
 
-fn drop_image(host: &mut Host, backups: &mut Backups, now: Time, cost: &Cost) {
-    let Cost { group, used_for: holder, bytes, .. } = *cost;
+fn drop_image(host: &mut Host, backups: &mut Backups, now: Time, cost: &ImageCost) {
+    let ImageCost { group, used_for: holder, bytes, .. } = *cost;
     tracing::info!(%group, ?holder, bytes, "writes have made a copy of the state too large: it is taken again");
     match holder {
         ImageUse::Disk => {}

@@ -117,7 +117,7 @@ pub enum Input<'a> {
     },
     /// A user table is durable (`Effects::users_write`). On core 0 only.
     UsersWritten {
-        /// The table's version.
+        /// The version of the user table that is now durable.
         version: u64,
     },
     /// The shard map of an epoch is durable (`Effects::map_write`). On core 0 only.
@@ -136,7 +136,7 @@ pub enum Input<'a> {
     NodeUp {
         /// The node that became reachable.
         node: NodeId,
-        /// The node's incarnation.
+        /// The node's incarnation: the ID of its data directory.
         incarnation: Incarnation,
         /// Whether no earlier incarnation of the node is known. Otherwise its responses count only in groups whose
         /// configuration names this incarnation.
@@ -160,13 +160,13 @@ pub enum Input<'a> {
     /// Turns invalidations (`Effects::invalidations`) on or off, for clients of this node that cache values. Repeating
     /// the input reports each group's tracking status again.
     TrackChanges {
-        /// Whether changes are to be reported.
+        /// Whether to report changed keys, for client-side caching.
         enabled: bool,
     },
     /// This node's Redis clients are paused. The groups led here remove no keys, except to make
     /// room for other nodes' writes.
     ClientsPaused {
-        /// When the pause ends. Replaces any earlier end time.
+        /// When the `CLIENT PAUSE` ends. Replaces any earlier end time.
         until: Time,
     },
     /// A Pub/Sub message from this core's Redis gateway.

@@ -88,21 +88,21 @@ pub use messages::admin::{
 pub use messages::lanes::{LaneMessage, LaneStatus};
 pub use messages::location::GroupLocation;
 pub use messages::master::{
-    EpochView, GroupPlacement, GroupProgress, MasterRequest, NodePlacement, PlacementAnswer,
+    GroupPlacement, GroupProgress, MapHistoryEntry, MasterRequest, NodePlacement, PlacementAnswer,
     PlacementOperation, PlacementView,
 };
 pub use messages::memory::MemoryMessage;
 pub use messages::users::UsersUpdate;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
-pub use recovery::lost_quorum::{OfflineCore, Survivor, VoterOverride};
+pub use recovery::lost_quorum::{OfflineCore, SurvivingReplica, VoterOverride};
 pub use recovery::summaries::payload_budget;
 pub use state::catching_up::ReplayProgress;
-pub use state::clients::locality::Locality;
+pub use state::clients::locality::SlotLocalityStats;
 pub use state::current_entry::CurrentEntry;
 pub use state::skipping::{CommandId, NotACommandId};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::needed_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};
-pub use status::{CoreStatus, GroupStatus, HashMismatchStatus, MemoryView, ReplicaView};
+pub use status::{CoreMemoryStats, CoreStatus, GroupStatus, HashMismatchStatus, ReplicaView};
 pub use turn::Reactor;

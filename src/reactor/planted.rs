@@ -39,7 +39,7 @@ sunstar_base::planted_bugs! {
     IdleGroupBlocksReadiness,
     /// A new leader takes log time from its own wall clock.
     StampsWallClock,
-    /// After an outage of all members, log time jumps to the wall clock.
+    /// After all members were down, the clock for entry timestamps is simply set to the wall clock.
     OutageSetsClock,
     /// A group begins the next epoch before it has finished the slot moves of the previous one.
     EpochBeginsTooSoon,
@@ -49,7 +49,7 @@ sunstar_base::planted_bugs! {
     SkipsLastRound,
     /// Messages between two leaders are never relayed when their direct link is broken.
     NothingPassedOn,
-    /// Two leaders of one group keep their lanes although they do not reach each other.
+    /// Two leaders of a multi-leader group both keep leading their logs, although they cannot reach each other.
     LanesStayApart,
     /// A frozen slot is fetched only while its new owner has free memory.
     FrozenAwaitsMemory,
@@ -57,7 +57,7 @@ sunstar_base::planted_bugs! {
     FreezesForFullDisk,
     /// A group that is out of memory or disk rejects writes to slots that it has not imported yet, without a redirect.
     FullOwnerHidesSlots,
-    /// Groups ask the shard master for every epoch, although it forgets them.
+    /// Groups request every shard map epoch in turn, although the shard master discards old ones.
     EpochsOneByOne,
     /// A slot is requested only from its previous owner in the map; other holders do not offer it.
     NothingOffered,
@@ -65,9 +65,9 @@ sunstar_base::planted_bugs! {
     NeverThaws,
     /// A destination group that has since moved a slot on claims that it never received the slot.
     PassedOnIsRefused,
-    /// A destination group that awaits a slot again accepts a frozen export that it refused earlier.
+    /// A group that is assigned a slot again imports a stale frozen copy of it, which it had refused earlier.
     RefusedIsTaken,
-    /// After a lost majority, groups serve whatever slots their survivors remember.
+    /// After a forced recovery from a lost quorum, groups serve the slots that their surviving replicas last knew of.
     RecoveryKeepsOwners,
     /// A quarantined replica with the newest log neither becomes leader nor lets another replica be elected.
     QuarantinedWithholdsLog,

@@ -7,14 +7,14 @@ use crate::access::AccessControl;
 use crate::blocking::{PUSH_BACK_TIMEOUT, PopDelivery};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply};
-use crate::node::{Parameter, Settings, View};
+use crate::node::{Parameter, Settings, TopologyView};
 use crate::node_wide::{Broadcasts, Monitors, Sentinel};
 use crate::plan::{AccessMode, Steps};
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
-use crate::routing::{MultiStep, Router};
+use crate::routing::{MultiStepJob, Router};
 use crate::scripts::Scripts;
-use crate::tracking::{Barriers, Tracker};
+use crate::tracking::{InvalidationBarriers, KeyTracker};
 
 /// One core's gateway for Redis clients.
 ///
@@ -32,8 +32,8 @@ pub struct Gateway {
     pub(crate) broadcasts: Broadcasts,
     pub(crate) monitors: Monitors,
     pub(crate) sentinel: Sentinel,
-    pub(crate) tracker: Tracker,
-    pub(crate) tracking_barriers: Barriers,
+    pub(crate) tracker: KeyTracker,
+    pub(crate) tracking_barriers: InvalidationBarriers,
     pub(crate) pops: PopDelivery,
     pub(crate) router: Router,
     pub(crate) pubsub: PubSub,
@@ -41,7 +41,7 @@ pub struct Gateway {
 
 impl Gateway {
     /// A gateway without connections.
-    pub fn new(settings: Settings, view: View) -> Self {
+    pub fn new(settings: Settings, view: TopologyView) -> Self {
         let mut cx = Context::new(settings, view);
         cx.calls.client.set_owner(SessionOwner {
             node: cx.view.node,
@@ -60,8 +60,8 @@ impl Gateway {
             broadcasts: Broadcasts::default(),
             monitors: Monitors::default(),
             sentinel: Sentinel::default(),
-            tracker: Tracker::default(),
-            tracking_barriers: Barriers::default(),
+            tracker: KeyTracker::default(),
+            tracking_barriers: InvalidationBarriers::default(),
             pops: PopDelivery::default(),
             pubsub: PubSub::default(),
         }
@@ -88,7 +88,7 @@ impl Gateway {
         &mut self,
         state: &mut Connection,
         mode: AccessMode,
-        job: impl MultiStep + 'static,
+        job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         self.router.begin_multi_step(&mut self.cx, state, mode, job, start)

@@ -72,7 +72,7 @@ pub use commands::{invalid_settings, validate_setting};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
 pub use context::{DropReason, Loading, Message, Output};
 pub use gateway::Gateway;
-pub use node::{NodeStats, NodeView, Settings, View};
+pub use node::{NodeStats, NodeView, Settings, TopologyView};
 pub use planted::PLANTED_BUGS;
 pub use stats::{CommandTotals, CrossGroupTotals, GatewayTotals};
 pub use transport::{Transport, TransportOutput};

@@ -26,7 +26,9 @@ use sunstar_client::core::Action;
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use sunstar_placement::{NodeInfo, ShardMap};
 
-use super::{Gateway, Message, NodeStats, NodeView, Output, READ_AHEAD_MAX, Settings, View};
+use super::{
+    Gateway, Message, NodeStats, NodeView, Output, READ_AHEAD_MAX, Settings, TopologyView,
+};
 
 const MIB: usize = 1 << 20;
 
@@ -48,7 +50,7 @@ struct Harness {
     held_frames: Vec<(ConnectionId, Vec<u8>)>,
 }
 
-fn test_view(leader: impl Fn(u32) -> Option<u64>) -> View {
+fn test_view(leader: impl Fn(u32) -> Option<u64>) -> TopologyView {
     let info = |id| NodeInfo {
         id: NodeId(id),
         client_address: format!("node-{id}"),
@@ -59,7 +61,7 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> View {
         let resp_address = Some(format!("h{id}:637{id}"));
         NodeView { plain_address: resp_address.clone(), resp_address, is_up: true, since: Time(0) }
     };
-    View {
+    TopologyView {
         cluster: ClusterId(7),
         node: NodeId(1),
         leaders: (1..=3).filter_map(|id| Some((GroupId(id), NodeId(leader(id)?)))).collect(),
@@ -70,7 +72,7 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> View {
 }
 
 /// Returns a view in which node `n` leads group `n`.
-fn spread_view() -> View {
+fn one_leader_per_node_view() -> TopologyView {
     test_view(|group| Some(group.into()))
 }
 
@@ -147,7 +149,7 @@ impl Harness {
     fn connect_plain(&mut self, client: u64) -> ConnectionId {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5001".parse().expect("an address");
-        self.gateway.add_plain_listener(address);
+        self.gateway.add_standalone_listener(address);
         self.gateway.on_connect(connection, (address, address), 0, self.now);
         connection
     }
@@ -310,7 +312,7 @@ fn a_slot_led_by_another_node_is_redirected() {
     let (mut env, client) = Harness::with_client();
     let slot = Slot::of_key(b"foo").number();
     assert_eq!(env.send(client, "SET foo 1\r\n"), "+OK\r\n");
-    env.gateway.update_view(spread_view());
+    env.gateway.update_view(one_leader_per_node_view());
     let moved = format!("-MOVED {slot} h3:6373\r\n");
     assert_eq!(env.send(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
     assert_eq!(env.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
@@ -318,7 +320,7 @@ fn a_slot_led_by_another_node_is_redirected() {
     env.gateway.update_view(test_view(|_| None));
     assert_eq!(env.send(client, "SET foo 3\r\n"), "+OK\r\n");
     // Any node executes the reads of a `READONLY` connection.
-    env.gateway.update_view(spread_view());
+    env.gateway.update_view(one_leader_per_node_view());
     let replies = env.send(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
     assert_eq!(replies, format!("+OK\r\n$1\r\n3\r\n{moved}"));
     assert_eq!(
@@ -332,7 +334,7 @@ fn a_slot_led_by_another_node_is_redirected() {
 #[test]
 fn pipelined_commands_are_redirected_together() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.update_view(spread_view());
+    env.gateway.update_view(one_leader_per_node_view());
     assert_eq!(env.send(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
     env.is_partitioned = true;
     let moved = format!("-MOVED {} h3:6373\r\n", Slot::of_key(b"foo"));
@@ -420,7 +422,7 @@ fn a_node_that_leads_a_group_is_never_listed_as_a_replica() {
     let (mut env, client) = Harness::with_client();
     let members = |env: &mut Harness| env.send(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
     assert_eq!(members(&mut env), 7, "node 1 leads all three groups, the others none");
-    env.gateway.update_view(spread_view());
+    env.gateway.update_view(one_leader_per_node_view());
     assert_eq!(members(&mut env), 3, "each leads one");
 }
 
@@ -438,7 +440,7 @@ fn a_preferred_leader_is_not_listed_as_a_replica() {
 #[test]
 fn an_incomplete_slot_map_is_not_reported() {
     let (mut env, client) = Harness::with_client();
-    let mut view = spread_view();
+    let mut view = one_leader_per_node_view();
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
     env.gateway.update_view(view.clone());
     assert!(env.send(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");

@@ -18,7 +18,7 @@ use crate::gateway::Gateway;
 use crate::node::NodeStats;
 
 /// The local connection for the reads with which client tracking awaits invalidations. No other ID is this high.
-const BARRIER_CONNECTION: ConnectionId = ConnectionId(LOCAL_BIT | (LOCAL_BIT >> 1));
+const TRACKING_READ_CONNECTION: ConnectionId = ConnectionId(LOCAL_BIT | (LOCAL_BIT >> 1));
 
 /// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.
 #[derive(Debug)]
@@ -55,14 +55,14 @@ pub enum TransportOutput<S> {
 impl<S: Copy> Transport<S> {
     /// A transport that has no links yet.
     pub const fn new(mut gateway: Gateway) -> Self {
-        gateway.enable_barriers();
+        gateway.enable_tracking_barriers();
         Self { gateway, links: VecMap::new() }
     }
 
     /// Calls `receive` with each frame of a [`TransportOutput::ToLocalReactor`], in order.
     pub fn visit_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
-        if connection == BARRIER_CONNECTION {
-            while let Some(frame) = self.gateway.take_barrier_read() {
+        if connection == TRACKING_READ_CONNECTION {
+            while let Some(frame) = self.gateway.take_tracking_read() {
                 receive(&frame);
             }
             return;
@@ -70,12 +70,12 @@ impl<S: Copy> Transport<S> {
         self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
-    /// Passes replies from this core's reactor to the client core, or to the tracking barriers.
+    /// Passes replies from this core's reactor to the embedded client, or to `CLIENT TRACKING` if it sent the reads.
     pub fn local_replies(&mut self, connection: ConnectionId, replies: Vec<LocalReply>, now: Time) {
-        if connection == BARRIER_CONNECTION {
+        if connection == TRACKING_READ_CONNECTION {
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
-                    self.gateway.on_barrier_reply(&reply.view().head);
+                    self.gateway.on_tracking_read_reply(&reply.view().head);
                 }
             }
             return;
@@ -87,7 +87,7 @@ impl<S: Copy> Transport<S> {
     }
 
     /// Passes bytes from another node to the client core.
-    pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
+    pub fn on_remote_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.gateway.on_native_input(connection, bytes, now);
     }
 
@@ -113,8 +113,9 @@ impl<S: Copy> Transport<S> {
     pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
-                let has_reads = self.gateway.tracking_barriers.has_reads();
-                return has_reads.then_some(TransportOutput::ToLocalReactor(BARRIER_CONNECTION));
+                let has_reads = self.gateway.tracking_barriers.has_unsent_reads();
+                return has_reads
+                    .then_some(TransportOutput::ToLocalReactor(TRACKING_READ_CONNECTION));
             };
             let output = match output {
                 Output::ClientIo(Action::Connect { connection, address }) => {

@@ -1,10 +1,10 @@
-//! Each transaction as others can see it: for each key, the state that it found and its net effect.
+//! Summarizes each transaction per key: the state that it observed, and its net effect.
 //!
-//! A key's *state* is one number: a list's length, a register's item, or a counter's value. The length is
-//! enough because `lists` checks that all reads of a list are prefixes of one sequence.
+//! A key's *state* is one number: a list's length, a register's value ID, or a counter's value. The length is enough
+//! because `lists` checks that all reads of a list are prefixes of one sequence.
 
 use crate::anomaly::{Findings, Kind};
-use crate::history::{Action, History, KeyType, TxnStep};
+use crate::history::{History, InternedOp, KeyType, TxnStep};
 use crate::transaction::Outcome;
 
 /// One transaction's observation of one key, and its net effect on that key.
@@ -37,14 +37,14 @@ pub(crate) enum ValueOrigin {
     Unwritten,
     /// Only failed transactions wrote the value. Holds one of them.
     FailedTxn(usize),
-    /// Every writer of the value failed or overwrote it itself. Holds one that overwrote it.
+    /// The value was never visible: each writer failed or overwrote it within its transaction. Holds an overwriter.
     Overwritten(usize),
-    /// The value is the initial absence of a key that no transaction deletes.
+    /// The value is nil, and no transaction deletes the key, so a read of it saw the key's initial state.
     Initial,
-    /// Exactly one access wrote the value. For a list element, `ordinal` counts that access's earlier appends.
+    /// Exactly one access wrote the value. For a list element, `index_in_txn` counts that access's earlier appends.
     OneWriter {
         access: usize,
-        ordinal: usize,
+        index_in_txn: usize,
     },
     SeveralWriters,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Accesses<'a> {
     /// All accesses, sorted by transaction and then by key.
     pub(crate) all: Vec<Access>,
     /// The origin of each value, indexed by value ID.
-    pub(crate) origins: Vec<ValueOrigin>,
+    pub(crate) value_origins: Vec<ValueOrigin>,
     /// Whether each transaction is known to have committed, by its outcome or by a read of its effect.
     pub(crate) is_committed: Vec<bool>,
     /// The transactions that did not fail, sorted by start time.
@@ -83,7 +83,7 @@ impl<'a> Accesses<'a> {
         let mut accesses = Self {
             history,
             all: Vec::new(),
-            origins: vec![ValueOrigin::Unwritten; history.values.len()],
+            value_origins: vec![ValueOrigin::Unwritten; history.values.len()],
             is_committed: records.iter().map(|it| it.outcome == Outcome::Ok).collect(),
             txns_by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
             txns_by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
@@ -92,7 +92,7 @@ impl<'a> Accesses<'a> {
             transaction_offsets: vec![0],
         };
         for key in &history.keys {
-            accesses.origins[key.nil_id] = ValueOrigin::Initial;
+            accesses.value_origins[key.nil_id] = ValueOrigin::Initial;
         }
         for transaction in 0..records.len() {
             accesses.add_transaction(transaction, findings);
@@ -119,11 +119,11 @@ impl<'a> Accesses<'a> {
     }
 
     /// Whether `key` can never return to `state` after leaving it, in any serial order.
-    pub(crate) fn is_unique_state(&self, key: usize, state: i64) -> bool {
+    pub(crate) fn state_never_recurs(&self, key: usize, state: i64) -> bool {
         match self.history.keys[key].kind {
             KeyType::List => true,
             KeyType::Counter => self.is_monotonic[key],
-            _ => self.origins[to_index(state)] != ValueOrigin::SeveralWriters,
+            _ => self.value_origins[state_to_index(state)] != ValueOrigin::SeveralWriters,
         }
     }
 
@@ -131,10 +131,10 @@ impl<'a> Accesses<'a> {
         let history = self.history;
         if history.records[transaction].outcome == Outcome::Failed {
             for step in history.steps_of(transaction) {
-                if let Action::Append(item) | Action::Write(item) = step.action
-                    && self.origins[item] == ValueOrigin::Unwritten
+                if let InternedOp::Append(item) | InternedOp::Write(item) = step.action
+                    && self.value_origins[item] == ValueOrigin::Unwritten
                 {
-                    self.origins[item] = ValueOrigin::FailedTxn(transaction);
+                    self.value_origins[item] = ValueOrigin::FailedTxn(transaction);
                 }
             }
             return;
@@ -163,19 +163,20 @@ impl<'a> Accesses<'a> {
         let (mut appended, mut is_consistent) = (Vec::new(), true);
         for step in steps {
             let list = match &step.action {
-                Action::Append(item) => {
-                    let ordinal = appended.len();
-                    self.origins[*item] =
-                        ValueOrigin::OneWriter { access: self.all.len(), ordinal };
+                InternedOp::Append(item) => {
+                    let index_in_txn = appended.len();
+                    self.value_origins[*item] =
+                        ValueOrigin::OneWriter { access: self.all.len(), index_in_txn };
                     appended.push(crate::history::to_u32(*item));
                     access.effect = Some(KeyEffect::Append { count: appended.len() });
                     continue;
                 }
-                Action::ReadList(elements) => self.history.list_contents(elements),
+                InternedOp::ReadList(elements) => self.history.list_contents(elements),
                 _ => &[],
             };
             let before = list.strip_suffix(appended.as_slice());
-            is_consistent &= before.is_some_and(|before| access.observe(to_state(before.len())));
+            is_consistent &=
+                before.is_some_and(|before| access.observe_state(index_to_state(before.len())));
         }
         is_consistent
     }
@@ -184,28 +185,30 @@ impl<'a> Accesses<'a> {
         let (mut written, mut is_consistent) = (None, true);
         for step in steps {
             match (&step.action, written) {
-                (&Action::Write(item), _) => {
+                (&InternedOp::Write(item), _) => {
                     if let Some(earlier) = written.replace(item)
                         && matches!(
-                            self.origins[earlier],
+                            self.value_origins[earlier],
                             ValueOrigin::Unwritten | ValueOrigin::FailedTxn(_)
                         )
                     {
-                        self.origins[earlier] = ValueOrigin::Overwritten(access.transaction);
+                        self.value_origins[earlier] = ValueOrigin::Overwritten(access.transaction);
                     }
                 }
-                (&Action::Read(item), Some(own_write)) => is_consistent &= item == own_write,
-                (&Action::Read(item), None) => is_consistent &= access.observe(to_state(item)),
+                (&InternedOp::Read(item), Some(own_write)) => is_consistent &= item == own_write,
+                (&InternedOp::Read(item), None) => {
+                    is_consistent &= access.observe_state(index_to_state(item));
+                }
                 (action, _) => unreachable!("{action:?} on a register"),
             }
         }
         if let Some(item) = written {
             access.effect = Some(KeyEffect::Write { value_id: item });
-            self.origins[item] = match self.origins[item] {
+            self.value_origins[item] = match self.value_origins[item] {
                 ValueOrigin::Initial
                 | ValueOrigin::OneWriter { .. }
                 | ValueOrigin::SeveralWriters => ValueOrigin::SeveralWriters,
-                _ => ValueOrigin::OneWriter { access: self.all.len(), ordinal: 0 },
+                _ => ValueOrigin::OneWriter { access: self.all.len(), index_in_txn: 0 },
             };
         }
         is_consistent
@@ -220,18 +223,18 @@ impl<'a> Accesses<'a> {
         let (mut sum, mut is_consistent) = (0, true);
         for step in steps {
             let seen = match step.action {
-                Action::Increment { by, result } => {
+                InternedOp::Increment { by, result } => {
                     sum += by;
                     result
                 }
-                Action::Read(item) => self.history.counter_value(item).or_else(|| {
-                    self.report_origin(access.transaction, access.key, item, findings);
+                InternedOp::Read(item) => self.history.counter_value(item).or_else(|| {
+                    self.report_invalid_read(access.transaction, access.key, item, findings);
                     None
                 }),
                 ref action => unreachable!("{action:?} on a counter"),
             };
-            // Saturation is harmless: no increments can sum to so large a value, so it is reported as a wrong count.
-            is_consistent &= seen.is_none_or(|seen| access.observe(seen.saturating_sub(sum)));
+            // Saturating is harmless: no increments sum to so large a value, so the read is still reported as an anomaly.
+            is_consistent &= seen.is_none_or(|seen| access.observe_state(seen.saturating_sub(sum)));
         }
         access.effect = (sum != 0).then_some(KeyEffect::Add { delta: sum });
         self.is_monotonic[access.key] &= sum >= 0;
@@ -239,14 +242,14 @@ impl<'a> Accesses<'a> {
     }
 
     /// Reports an anomaly if `reader` saw a value that no transaction can have committed. Returns whether it reported one.
-    pub(crate) fn report_origin(
+    pub(crate) fn report_invalid_read(
         &self,
         reader: usize,
         key: usize,
         item: usize,
         findings: &mut Findings<'_>,
     ) -> bool {
-        let (kind, writer, flaw) = match self.origins[item] {
+        let (kind, writer, flaw) = match self.value_origins[item] {
             ValueOrigin::Unwritten => (Kind::UnwrittenValue, None, ""),
             ValueOrigin::FailedTxn(writer) => (Kind::AbortedRead, Some(writer), "failed"),
             ValueOrigin::Overwritten(writer) => {
@@ -272,7 +275,7 @@ impl<'a> Accesses<'a> {
 
 impl Access {
     /// Records the key's state before the transaction. Returns whether that agrees with earlier observations.
-    fn observe(&mut self, state: i64) -> bool {
+    fn observe_state(&mut self, state: i64) -> bool {
         *self.observed.get_or_insert(state) == state
     }
 
@@ -284,12 +287,12 @@ impl Access {
     }
 }
 
-/// Converts a list's length or a register's value ID into a key state.
-pub(crate) fn to_state(index: usize) -> i64 {
+/// Converts a list's length or a register's value ID into the `i64` that represents a key's contents.
+pub(crate) fn index_to_state(index: usize) -> i64 {
     i64::try_from(index).expect("an index into memory")
 }
 
-/// Converts a key state back into a register's value ID or a list's length.
-pub(crate) fn to_index(state: i64) -> usize {
+/// Converts the `i64` that represents a key's contents back into a register's value ID or a list's length.
+pub(crate) fn state_to_index(state: i64) -> usize {
     usize::try_from(state).expect("only a counter's state is negative")
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::history::{Action, History, TxnStep};
+use crate::history::{History, InternedOp, TxnStep};
 
 /// A set of transaction results that no strictly serializable database can produce.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,11 +12,11 @@ pub struct Anomaly {
     pub kind: Kind,
     /// The explanation, in one or more lines. `T1` is the first of `transactions`.
     pub text: String,
-    /// The transactions that the text names.
+    /// The transactions mentioned in the anomaly's explanation.
     pub transactions: Vec<TxnRef>,
 }
 
-/// A transaction that a report names.
+/// A transaction that is mentioned in an anomaly report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TxnRef {
@@ -42,7 +42,7 @@ pub enum Kind {
     ReadSkew,
     /// G2-item: a cycle with several reads that missed a write.
     WriteSkew,
-    /// A transaction changed a key without seeing the change before its own.
+    /// A lost update: a transaction wrote a key without seeing the preceding write to that key.
     LostUpdate,
     /// A read missed a write that precedes it in real time.
     StaleRead,
@@ -60,9 +60,9 @@ pub enum Kind {
     DivergentList,
     /// A counter has a value that the increments so far cannot give.
     WrongCount,
-    /// Counters between which transactions transfer have the wrong sum.
+    /// A set of counters has the wrong total, which transfers between them should have preserved.
     WrongTotal,
-    /// The search tried every order, and none explains all results.
+    /// No serial order of the transactions explains all results, as an exhaustive search has shown.
     NoSerialOrder,
 }
 
@@ -139,12 +139,12 @@ impl<'a> Findings<'a> {
 pub(crate) struct Labeler<'a> {
     history: &'a History,
     transactions: Vec<usize>,
-    keys: Vec<usize>,
+    mentioned_keys: Vec<usize>,
 }
 
 impl<'a> Labeler<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
-        Self { history, transactions: Vec::new(), keys: Vec::new() }
+        Self { history, transactions: Vec::new(), mentioned_keys: Vec::new() }
     }
 
     pub(crate) fn transaction(&mut self, index: usize) -> String {
@@ -156,7 +156,7 @@ impl<'a> Labeler<'a> {
     }
 
     pub(crate) fn key(&mut self, key: usize) -> String {
-        self.keys.push(key);
+        self.mentioned_keys.push(key);
         self.history.keys[key].name.to_string()
     }
 
@@ -170,9 +170,10 @@ impl<'a> Labeler<'a> {
 
     pub(crate) fn txn_ref(&self, index: usize) -> TxnRef {
         let (record, steps) = (&self.history.records[index], self.history.steps_of(index));
-        let is_named = |step: &TxnStep| self.keys.contains(&step.key);
-        let shows_all = steps.len() <= STEPS_SHOWN_MAX || !steps.iter().any(is_named);
-        let shown = steps.iter().filter(|step| shows_all || is_named(step)).take(STEPS_SHOWN_MAX);
+        let is_named = |step: &TxnStep| self.mentioned_keys.contains(&step.key);
+        let shows_all = steps.len() <= OPERATIONS_SHOWN_MAX || !steps.iter().any(is_named);
+        let shown =
+            steps.iter().filter(|step| shows_all || is_named(step)).take(OPERATIONS_SHOWN_MAX);
         let mut parts: Vec<String> = shown.map(|step| self.describe_step(step)).collect();
         if parts.len() < steps.len() {
             parts.push(format!("and {} more", steps.len() - parts.len()));
@@ -188,12 +189,14 @@ impl<'a> Labeler<'a> {
     fn describe_step(&self, step: &TxnStep) -> String {
         let key = &self.history.keys[step.key].name;
         match &step.action {
-            Action::Append(item) => format!("append {key} {}", self.format_value(*item)),
-            Action::Write(item) => format!("write {key} {}", self.format_value(*item)),
-            Action::Increment { by, result: None } => format!("increment {key} {by}"),
-            Action::Increment { by, result: Some(sum) } => format!("increment {key} {by} -> {sum}"),
-            Action::Read(item) => format!("read {key} -> {}", self.format_value(*item)),
-            Action::ReadList(elements) => {
+            InternedOp::Append(item) => format!("append {key} {}", self.format_value(*item)),
+            InternedOp::Write(item) => format!("write {key} {}", self.format_value(*item)),
+            InternedOp::Increment { by, result: None } => format!("increment {key} {by}"),
+            InternedOp::Increment { by, result: Some(sum) } => {
+                format!("increment {key} {by} -> {sum}")
+            }
+            InternedOp::Read(item) => format!("read {key} -> {}", self.format_value(*item)),
+            InternedOp::ReadList(elements) => {
                 let list = self.history.list_contents(elements);
                 let hidden = list.len().saturating_sub(ELEMENTS_SHOWN_MAX);
                 let head = (hidden > 0).then(|| format!("({hidden} more)"));
@@ -208,6 +211,6 @@ impl<'a> Labeler<'a> {
 /// The maximum number of described anomalies of each kind.
 const EXAMPLES_MAX: usize = 2;
 
-const STEPS_SHOWN_MAX: usize = 12;
+const OPERATIONS_SHOWN_MAX: usize = 12;
 
 const ELEMENTS_SHOWN_MAX: usize = 6;

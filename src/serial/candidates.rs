@@ -8,23 +8,23 @@
 //! trying the members without an obstacle loses no solution, and work on unrelated keys is not permuted. This
 //! is a stubborn set, as in Valmari's reduction of state spaces.
 
-use crate::schedule::{AccessRole, Blocker, SerialOrder};
+use crate::schedule::{AccessRole, BlockReason, SerialOrder};
 
-/// Finds the transactions that the search may try next. Its buffers are reused between calls.
+/// Finds the transactions that may come next in the serial order. Its buffers are reused between calls.
 #[derive(Default)]
 pub(crate) struct CandidateFinder {
-    /// The number of the current candidate search. Marks with a lower number are stale, and need no clearing.
+    /// The ID of the current candidate search. Visited items are marked with it, so old marks need no clearing.
     search_number: u64,
-    /// For each transaction, the number of the last search that added it to `candidates`.
-    txn_last_search: Vec<u64>,
-    /// For each key, the numbers of the last searches that added its readers and its writers to `candidates`.
-    key_last_search: Vec<[u64; 2]>,
+    /// For each transaction, the ID of the last search that added it to `candidates`, to avoid duplicates.
+    last_search_by_txn: Vec<u64>,
+    /// For each key, the IDs of the last searches that added its readers and writers to `candidates`, to avoid repeats.
+    last_search_by_key: Vec<[u64; 2]>,
     candidates: Vec<usize>,
     /// The earliest end time among the transactions that are not yet in the serial order.
     deadline: u64,
     /// The keys that blocked a transaction in the last search for candidates.
     pub(crate) blocking_keys: Vec<usize>,
-    /// The total work done so far, in the steps that the search budget counts.
+    /// The work spent on finding candidate transactions, which counts toward the search's step limit.
     pub(crate) work_steps: u64,
 }
 
@@ -32,8 +32,8 @@ impl CandidateFinder {
     pub(crate) fn new(schedule: &SerialOrder<'_>) -> Self {
         let history = schedule.accesses.history;
         Self {
-            txn_last_search: vec![0; history.records.len()],
-            key_last_search: vec![[0; 2]; history.keys.len()],
+            last_search_by_txn: vec![0; history.records.len()],
+            last_search_by_key: vec![[0; 2]; history.keys.len()],
             ..Self::default()
         }
     }
@@ -51,8 +51,8 @@ impl CandidateFinder {
             examined += 1;
             self.work_steps += accesses.index_range(member).len() as u64;
             match schedule.find_blocker(member) {
-                Some(Blocker::Predecessor) => self.add_predecessor(schedule, member),
-                Some(Blocker::Key(key, role)) => {
+                Some(BlockReason::Predecessor) => self.add_predecessor(schedule, member),
+                Some(BlockReason::Key(key, role)) => {
                     self.blocking_keys.push(key);
                     self.add_key_accessors(schedule, key, role);
                 }
@@ -67,13 +67,13 @@ impl CandidateFinder {
                 }
             }
         }
-        possible.sort_by_cached_key(|&it| self.rank(schedule, it));
+        possible.sort_by_cached_key(|&it| self.sort_key(schedule, it));
         possible
     }
 
     /// Returns a sort key; lowest is tried first. Transactions known to have committed come first, by end time. The
     /// others follow by how many of their effects a reader needs, and then latest first.
-    fn rank(&mut self, schedule: &SerialOrder<'_>, transaction: usize) -> (usize, u64) {
+    fn sort_key(&mut self, schedule: &SerialOrder<'_>, transaction: usize) -> (usize, u64) {
         let records = &schedule.accesses.history.records;
         if schedule.accesses.is_committed[transaction] {
             return (0, records[transaction].deadline());
@@ -89,7 +89,7 @@ impl CandidateFinder {
         (usize::MAX - awaited.count(), u64::MAX - records[transaction].start)
     }
 
-    /// Adds one unplaced predecessor of `node` to the candidates.
+    /// Adds as a candidate one transaction that must precede `node` and is not yet in the serial order.
     fn add_predecessor(&mut self, schedule: &SerialOrder<'_>, mut node: usize) {
         loop {
             let predecessors = schedule.graph.predecessors(node);
@@ -105,7 +105,7 @@ impl CandidateFinder {
     }
 
     fn add_key_accessors(&mut self, schedule: &SerialOrder<'_>, key: usize, role: AccessRole) {
-        if std::mem::replace(&mut self.key_last_search[key][role as usize], self.search_number)
+        if std::mem::replace(&mut self.last_search_by_key[key][role as usize], self.search_number)
             != self.search_number
         {
             for access in schedule.unplaced_accesses(key, role) {
@@ -116,12 +116,12 @@ impl CandidateFinder {
         }
     }
 
-    /// Adds `transaction` to the candidates if it started early enough, and returns whether it did.
+    /// Makes `transaction` a candidate unless it started after an unordered one ended. Returns whether it is one.
     fn add_candidate(&mut self, schedule: &SerialOrder<'_>, transaction: usize) -> bool {
         self.work_steps += 1;
         let is_early = schedule.accesses.history.records[transaction].start <= self.deadline;
         if is_early
-            && std::mem::replace(&mut self.txn_last_search[transaction], self.search_number)
+            && std::mem::replace(&mut self.last_search_by_txn[transaction], self.search_number)
                 != self.search_number
         {
             self.candidates.push(transaction);

@@ -10,7 +10,7 @@ use crate::accesses::{Access, Accesses, KeyEffect};
 use crate::anomaly::{Findings, Kind};
 use crate::history::{History, KeyType};
 
-/// One transaction's observed value of, and increment to, a counter or a sum of counters.
+/// One transaction's access to a counter (or a sum of counters): the value it read and the amount it added.
 #[derive(Clone, Copy)]
 struct CounterAccess {
     transaction: usize,
@@ -20,7 +20,7 @@ struct CounterAccess {
 
 /// Reports values of the counter `key` that are out of bounds.
 pub(crate) fn check_bounds(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    let entries: Vec<CounterAccess> = accesses.of_key(key).map(counter_access).collect();
+    let entries: Vec<CounterAccess> = accesses.of_key(key).map(to_counter_access).collect();
     for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
         findings.add(Kind::WrongCount, |names| {
             let (reader, key) = (names.transaction(reader), names.key(key));
@@ -44,7 +44,7 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
         txn_accesses.sort_by_key(|access| set_of[access.key]);
         for counters in txn_accesses.chunk_by(|one, other| set_of[one.key] == set_of[other.key]) {
             let (set, entries) =
-                (set_of[counters[0].key], counters.iter().map(|it| counter_access(it)));
+                (set_of[counters[0].key], counters.iter().map(|it| to_counter_access(it)));
             let found: Option<i128> = entries.clone().map(|it| it.observed_value).sum();
             let found = found.filter(|_| counters.len() == sizes[set]);
             let delta = entries.map(|it| it.delta).sum();
@@ -69,7 +69,7 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
     }
 }
 
-fn counter_access(access: &Access) -> CounterAccess {
+fn to_counter_access(access: &Access) -> CounterAccess {
     let delta = if let Some(KeyEffect::Add { delta }) = access.effect { delta } else { 0 };
     CounterAccess {
         transaction: access.transaction,
@@ -93,7 +93,7 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
         let txn_accesses = accesses.of_transaction(transaction).iter();
         let changed =
             txn_accesses.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
-        if changed.clone().map(|it| counter_access(it).delta).sum::<i128>() == 0 {
+        if changed.clone().map(|it| to_counter_access(it).delta).sum::<i128>() == 0 {
             for (one, other) in changed.clone().zip(changed.skip(1)) {
                 let (one, other) = (root(&mut parents, one.key), root(&mut parents, other.key));
                 parents[one.max(other)] = one.min(other);

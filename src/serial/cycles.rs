@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::graph::{Dependency, Edge, Graph};
 
-/// Returns a few cycles, and none only if the graph has none. Each begins at a transaction.
+/// Returns a few dependency cycles, at least one if any exists. Each starts at a transaction, not a helper node.
 pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
     use Dependency::{ReadWrite, RealTime, WriteRead, WriteWrite};
     let mut cycles = Vec::new();
@@ -25,7 +25,7 @@ pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
         let mut components = strong_components(graph, last);
         components.retain(|nodes| !nodes.iter().any(|&node| is_explained[node]));
         components.sort_unstable();
-        for nodes in components.iter().take(COMPONENTS_MAX) {
+        for nodes in components.iter().take(REPORTED_SCCS_MAX) {
             cycles.push(walk.short_cycle(nodes, last));
         }
         for node in components.into_iter().flatten() {
@@ -55,7 +55,7 @@ fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
             }
             let Some((node, position, edges)) = path.last_mut() else { break };
             match edges.split_first().filter(|(edge, _)| edge.dependency <= last) {
-                // Do not consume the edge, because it is examined again after the child returns.
+                // Descend to the unvisited node but keep the edge, to update this node's lowlink when the search returns.
                 Some((edge, _)) if lowest[edge.to()] == UNVISITED => entered = Some(edge.to()),
                 Some((edge, rest)) => {
                     lowest[*node] = lowest[*node].min(lowest[edge.to()]);
@@ -81,10 +81,10 @@ fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
     found
 }
 
-/// Breadth-first searches within one component at a time.
+/// A breadth-first search for short cycles, in one strongly connected component at a time.
 struct CycleSearch<'a> {
     graph: &'a Graph,
-    /// The search state of each node. All are reset to `OutsideComponent` after each component.
+    /// Each graph node's state in the cycle search; reset to `OutsideComponent` after each strongly connected component.
     visit_states: Vec<VisitState<'a>>,
     edges_followed: usize,
 }
@@ -111,7 +111,7 @@ impl<'a> CycleSearch<'a> {
                 best = Some(cycle);
             }
             if best_length == 2
-                || self.edges_followed > BASE_STEP_BUDGET + STEPS_PER_NODE * nodes.len()
+                || self.edges_followed > SEARCH_STEPS_BASE + STEPS_PER_NODE * nodes.len()
             {
                 break;
             }
@@ -138,7 +138,7 @@ impl<'a> CycleSearch<'a> {
                 if matches!(self.visit_states[edge.to()], VisitState::Unreached) {
                     self.visit_states[edge.to()] = VisitState::ReachedBy(edge);
                     reached.push(edge.to());
-                    // An auxiliary junction node does not count towards the cycle's length.
+                    // A junction is a helper node and not a transaction, so it does not count toward the cycle's length.
                     if graph.is_junction(edge.to()) {
                         queue.push_front((edge.to(), distance));
                     } else {
@@ -167,9 +167,9 @@ fn cycle_length(graph: &Graph, cycle: &[Edge]) -> usize {
     cycle.iter().filter(|edge| !graph.is_junction(edge.from())).count()
 }
 
-/// The maximum number of components that are explained for each kind of dependency.
-const COMPONENTS_MAX: usize = 100;
+/// The maximum number of strongly connected components for which a cycle is reported, per kind of dependency.
+const REPORTED_SCCS_MAX: usize = 100;
 
-/// The step budget for finding a shorter cycle in one component: a base amount, plus an amount per node.
-const BASE_STEP_BUDGET: usize = 100_000;
+/// The work limit for finding a shorter cycle in a strongly connected component: a base, plus steps per node.
+const SEARCH_STEPS_BASE: usize = 100_000;
 const STEPS_PER_NODE: usize = 20;

@@ -1,7 +1,7 @@
 //! Classifies a dependency cycle, and describes its edges.
 
 use crate::anomaly::{Findings, Kind, Labeler};
-use crate::graph::{Dependency, Edge, Evidence, Graph};
+use crate::graph::{Dependency, Edge, Graph, OrderEvidence};
 
 /// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
 struct TxnDependency {
@@ -9,7 +9,7 @@ struct TxnDependency {
     to: usize,
     dependency: Dependency,
     key: usize,
-    evidence: Option<Evidence>,
+    evidence: Option<OrderEvidence>,
 }
 
 /// Reports `cycle`, which begins at a transaction.
@@ -22,7 +22,7 @@ pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Finding
     };
     let links: Vec<TxnDependency> = paths.map(link).collect();
     findings.add(classify_cycle(&links), |names| {
-        let shown = &links[..links.len().min(LINKS_SHOWN_MAX)];
+        let shown = &links[..links.len().min(CYCLE_EDGES_SHOWN_MAX)];
         // Label the cycle's transactions first, so that they get the lowest numbers in the report.
         for link in shown {
             names.transaction(link.from);
@@ -41,8 +41,9 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
     let (missed, seen) = (count(Dependency::ReadWrite), count(Dependency::WriteRead));
     let is_timed = count(Dependency::RealTime) > 0;
     if let [one, other] = links {
-        let is_torn =
-            |link: &TxnDependency| matches!(link.evidence, Some(Evidence::Snapshot { .. }));
+        let is_torn = |link: &TxnDependency| {
+            matches!(link.evidence, Some(OrderEvidence::ConsistentRead { .. }))
+        };
         if is_torn(one) || is_torn(other) || (missed, seen) == (1, 1) && one.key != other.key {
             return Kind::PartlyApplied;
         }
@@ -75,20 +76,24 @@ fn describe_dependency(link: &TxnDependency, names: &mut Labeler<'_>) -> String 
     format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
 }
 
-fn describe_evidence(evidence: Evidence, link: &TxnDependency, names: &mut Labeler<'_>) -> String {
+fn describe_evidence(
+    evidence: OrderEvidence,
+    link: &TxnDependency,
+    names: &mut Labeler<'_>,
+) -> String {
     match evidence {
-        Evidence::Time { earlier: ended, later_txn: started } => {
+        OrderEvidence::RealTime { earlier_txn: ended, later_txn: started } => {
             let verb = if started == link.to { "wrote" } else { "read" };
             let (ended, started) = (names.transaction(ended), names.transaction(started));
             format!(
                 "{started} {verb} it after the end of {ended}, which wrote or read the older one"
             )
         }
-        Evidence::Snapshot { reader } => {
+        OrderEvidence::ConsistentRead { reader } => {
             let reader = names.transaction(reader);
             format!("{reader} read it, and read another key from the writer of the older one")
         }
     }
 }
 
-const LINKS_SHOWN_MAX: usize = 20;
+const CYCLE_EDGES_SHOWN_MAX: usize = 20;

@@ -41,10 +41,10 @@ impl Header {
             None => None,
             Some(Json::String(clock)) => Some(clock),
             Some(other) => {
-                return Err(invalid("`clock`", &other, "give a string, or leave it out"));
+                return Err(invalid_field("`clock`", &other, "give a string, or leave it out"));
             }
         };
-        deny_unknown(&fields, "a header has only `sunstar_transactions` and `clock`")?;
+        deny_unknown_fields(&fields, "a header has only `sunstar_transactions` and `clock`")?;
         Ok(Self { clock })
     }
 
@@ -72,12 +72,14 @@ impl Transaction {
                 let missing = || InputError::new(format!("`{name}` is missing"), FIELDS);
                 fields.remove(name).ok_or_else(missing)
             });
-        deny_unknown(&fields, FIELDS)?;
+        deny_unknown_fields(&fields, FIELDS)?;
         let outcome = outcome?;
         let outcome = [Outcome::Ok, Outcome::Failed, Outcome::Unknown]
             .into_iter()
             .find(|it| outcome == it.name())
-            .ok_or_else(|| invalid("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#))?;
+            .ok_or_else(|| {
+                invalid_field("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#)
+            })?;
         let start = parse_time("`start`", &start?)?;
         let end = match end {
             Err(_) | Ok(Json::Null) if outcome != Outcome::Ok => start,
@@ -85,7 +87,7 @@ impl Transaction {
         };
         let operations = match operations? {
             Json::Array(operations) => operations,
-            other => return Err(invalid("`ops`", &other, "give an array of operations")),
+            other => return Err(invalid_field("`ops`", &other, "give an array of operations")),
         };
         let operations = (1..).zip(&operations).filter_map(|(number, it)| {
             let located = |error: InputError| {
@@ -162,7 +164,7 @@ fn parse_object(line: &str) -> Result<Map<String, Json>, InputError> {
     const REMEDY: &str = "write one JSON object on each line, and only one thread at a time";
     match serde_json::from_str(line) {
         Ok(Json::Object(fields)) => Ok(fields),
-        Ok(other) => Err(invalid("the line", &other, REMEDY)),
+        Ok(other) => Err(invalid_field("the line", &other, REMEDY)),
         Err(error) if error.is_eof() => Err(InputError::new(
             "the line is cut short",
             "write each transaction on one line, and flush the file before the client exits",
@@ -174,7 +176,7 @@ fn parse_object(line: &str) -> Result<Map<String, Json>, InputError> {
     }
 }
 
-fn deny_unknown(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), InputError> {
+fn deny_unknown_fields(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), InputError> {
     let unknown = |name| InputError::new(format!("the field `{name}` is unknown"), remedy);
     fields.keys().next().map_or(Ok(()), |name| Err(unknown(name)))
 }
@@ -182,19 +184,19 @@ fn deny_unknown(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), 
 fn parse_time(field: &str, json: &Json) -> Result<u64, InputError> {
     let remedy =
         "give a whole number that is not negative, such as a monotonic clock's nanoseconds";
-    json.as_u64().ok_or_else(|| invalid(field, json, remedy))
+    json.as_u64().ok_or_else(|| invalid_field(field, json, remedy))
 }
 
 fn parse_integer(field: &str, json: &Json) -> Result<i64, InputError> {
     match parse_value(field, json).map(Value::canonical) {
         Ok(Value::Integer(number)) => Ok(number),
-        _ => Err(invalid(field, json, "give a signed 64-bit integer")),
+        _ => Err(invalid_field(field, json, "give a signed 64-bit integer")),
     }
 }
 
 fn parse_value(field: &str, json: &Json) -> Result<Value, InputError> {
     let value = json.as_str().map(Value::from).or_else(|| json.as_i64().map(Value::from));
-    value.ok_or_else(|| invalid(field, json, "give a string or a signed 64-bit integer"))
+    value.ok_or_else(|| invalid_field(field, json, "give a string or a signed 64-bit integer"))
 }
 
 fn to_json(value: &Value) -> Json {
@@ -204,7 +206,7 @@ fn to_json(value: &Value) -> Json {
     }
 }
 
-fn invalid(field: &str, json: &Json, remedy: &'static str) -> InputError {
+fn invalid_field(field: &str, json: &Json, remedy: &'static str) -> InputError {
     InputError::new(format!("{field} is {}", json_excerpt(json)), remedy)
 }
 

@@ -9,7 +9,7 @@ use crate::history::to_u32;
 /// The kind of ordering constraint that an edge between two transactions represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dependency {
-    /// The edge leaves an auxiliary junction node. The edge into that node has the actual dependency.
+    /// The second half of a dependency routed through a helper node. The edge into that node has the actual kind.
     FromJunction,
     /// The source transaction wrote the key before the target did.
     WriteWrite,
@@ -23,11 +23,11 @@ pub(crate) enum Dependency {
 
 /// The evidence for the order of two writes to a register, if no transaction saw both values.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Evidence {
+pub(crate) enum OrderEvidence {
     /// A transaction that wrote or read the earlier value ended before one that wrote or read the later value began.
-    Time { earlier: usize, later_txn: usize },
-    /// `reader` read the later value, and read another key from the earlier value's writer.
-    Snapshot { reader: usize },
+    RealTime { earlier_txn: usize, later_txn: usize },
+    /// Transaction `reader` saw the later write, and also the earlier writer's write to another key.
+    ConsistentRead { reader: usize },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ pub(crate) struct GraphBuilder {
     txn_count: usize,
     node_count: usize,
     edges: Vec<Edge>,
-    evidence: Vec<Evidence>,
+    evidence: Vec<OrderEvidence>,
 }
 
 impl GraphBuilder {
@@ -78,7 +78,7 @@ impl GraphBuilder {
         self.edges.push(Edge { from, to, key, evidence: u32::MAX, dependency });
     }
 
-    pub(crate) fn attach_evidence(&mut self, evidence: Evidence) {
+    pub(crate) fn attach_evidence(&mut self, evidence: OrderEvidence) {
         self.edges.last_mut().expect("an edge was added").evidence = to_u32(self.evidence.len());
         self.evidence.push(evidence);
     }
@@ -131,7 +131,7 @@ pub(crate) struct Graph {
     /// The sources of all edges, sorted by target. Those of node n begin at `in_offsets[n]`.
     edge_sources: Vec<u32>,
     in_offsets: Vec<u32>,
-    evidence: Vec<Evidence>,
+    evidence: Vec<OrderEvidence>,
 }
 
 impl Graph {
@@ -147,7 +147,7 @@ impl Graph {
         &self.edge_sources[self.in_offsets[node] as usize..self.in_offsets[node + 1] as usize]
     }
 
-    pub(crate) fn evidence(&self, edge: &Edge) -> Option<Evidence> {
+    pub(crate) fn evidence(&self, edge: &Edge) -> Option<OrderEvidence> {
         self.evidence.get(edge.evidence as usize).copied()
     }
 }

@@ -28,7 +28,7 @@ pub struct History {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Transactions of any outcome.
+    /// The total number of transactions, whatever their outcome.
     pub transactions: usize,
     /// The number of transactions that took effect.
     pub ok: usize,
@@ -88,7 +88,7 @@ pub(crate) struct KeyInfo {
 pub(crate) enum KeyType {
     /// The key has only been read as absent.
     Unknown,
-    /// The key has only been read, and is not a list.
+    /// A register or a counter; the key has only been read so far, which does not reveal which.
     Scalar,
     List,
     Register,
@@ -105,12 +105,12 @@ pub(crate) struct InternedValue {
 #[derive(Debug)]
 pub(crate) struct TxnStep {
     pub(crate) key: usize,
-    pub(crate) action: Action,
+    pub(crate) action: InternedOp,
 }
 
 /// An [`Operation`] with interned values. Only successful transactions keep their results.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub(crate) enum InternedOp {
     Append(usize),
     Write(usize),
     Increment { by: i64, result: Option<i64> },
@@ -186,19 +186,19 @@ impl History {
                 if outcome != Outcome::Failed {
                     self.record_append(key, item)?;
                 }
-                (KeyType::List, Action::Append(item))
+                (KeyType::List, InternedOp::Append(item))
             }
             Operation::Write { value, .. } => {
-                (KeyType::Register, Action::Write(self.intern_value(key, value)))
+                (KeyType::Register, InternedOp::Write(self.intern_value(key, value)))
             }
             Operation::Increment { by, result, .. } => {
                 self.record_increment(by)?;
                 let result = result.filter(|_| outcome == Outcome::Ok);
-                (KeyType::Counter, Action::Increment { by, result })
+                (KeyType::Counter, InternedOp::Increment { by, result })
             }
             Operation::Read { value, .. } => {
                 let usage = if value.is_some() { KeyType::Scalar } else { KeyType::Unknown };
-                (usage, Action::Read(self.intern_value(key, value)))
+                (usage, InternedOp::Read(self.intern_value(key, value)))
             }
             Operation::ReadList { values, .. } => {
                 let first = self.list_elements.len();
@@ -206,7 +206,7 @@ impl History {
                     let item = self.intern_value(key, Some(value));
                     self.list_elements.push(to_u32(item));
                 }
-                (KeyType::List, Action::ReadList(first..self.list_elements.len()))
+                (KeyType::List, InternedOp::ReadList(first..self.list_elements.len()))
             }
         };
         self.infer_type(key, usage)?;

@@ -1,10 +1,10 @@
 //! Lists that only grow. The longest read of a list gives the order of its appends, and every other read
 //! must be a prefix of it.
 
-use crate::accesses::{Accesses, KeyEffect, ValueOrigin, to_index, to_state};
+use crate::accesses::{Accesses, KeyEffect, ValueOrigin, index_to_state, state_to_index};
 use crate::anomaly::{Findings, Kind};
 use crate::graph::{Dependency, GraphBuilder};
-use crate::history::{Action, History, KeyType};
+use crate::history::{History, InternedOp, KeyType};
 use crate::writer_chain::{self, WriterChain};
 
 #[derive(Clone, Copy, Default)]
@@ -14,15 +14,15 @@ struct ListRead<'a> {
     elements: &'a [u32],
 }
 
-/// One element of a list, as part of its transaction's appends to that list.
+/// The origin of a list element: the transaction that appended it, and its position among that one's appends.
 #[derive(Clone, Copy)]
 struct AppendedElement {
     writer: usize,
-    ordinal: usize,
+    index_in_txn: usize,
     append_count: usize,
 }
 
-/// The longest read of each list.
+/// Checks the reads of list keys. It keeps each list's longest read, which reveals the order of its appends.
 pub(crate) struct ListChecker<'a> {
     /// The longest read of each key; empty for keys that are not lists.
     longest_reads: Vec<ListRead<'a>>,
@@ -70,7 +70,7 @@ impl<'a> ListChecker<'a> {
         let elements = self.longest_reads[key].elements;
         let placed = (0..).zip(elements.iter().map(|&item| look_up_element(accesses, item)));
         let mut chain: WriterChain =
-            placed.filter(|(_, it)| it.ordinal == 0).map(|(at, it)| (at, it.writer)).collect();
+            placed.filter(|(_, it)| it.index_in_txn == 0).map(|(at, it)| (at, it.writer)).collect();
         let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
         seen.sort_unstable();
         let mut end_node = None;
@@ -79,7 +79,7 @@ impl<'a> ListChecker<'a> {
             if !accesses.is_committed[writer] || seen.binary_search(&writer).is_ok() {
                 continue;
             }
-            let end = to_state(elements.len());
+            let end = index_to_state(elements.len());
             if access.observed == Some(end) {
                 chain.push((end, writer));
             } else {
@@ -94,7 +94,7 @@ impl<'a> ListChecker<'a> {
 fn list_reads(history: &History) -> impl Iterator<Item = ListRead<'_>> {
     (0..history.records.len()).flat_map(move |reader| {
         history.steps_of(reader).iter().filter_map(move |step| match &step.action {
-            Action::ReadList(range) => {
+            InternedOp::ReadList(range) => {
                 Some(ListRead { reader, key: step.key, elements: history.list_contents(range) })
             }
             _ => None,
@@ -103,12 +103,13 @@ fn list_reads(history: &History) -> impl Iterator<Item = ListRead<'_>> {
 }
 
 fn look_up_element(accesses: &Accesses<'_>, item: u32) -> AppendedElement {
-    let ValueOrigin::OneWriter { access, ordinal } = accesses.origins[item as usize] else {
+    let ValueOrigin::OneWriter { access, index_in_txn } = accesses.value_origins[item as usize]
+    else {
         unreachable!("the origin of element {item} was checked");
     };
     let access = &accesses.all[access];
     let Some(KeyEffect::Append { count }) = access.effect else { unreachable!("{access:?}") };
-    AppendedElement { writer: access.transaction, ordinal, append_count: count }
+    AppendedElement { writer: access.transaction, index_in_txn, append_count: count }
 }
 
 /// Checks that each element was appended, appears once, and is adjacent to its transaction's other appends. Returns
@@ -119,7 +120,10 @@ fn check_elements(
     findings: &mut Findings<'_>,
 ) -> bool {
     let &ListRead { reader, key, elements } = read;
-    if elements.iter().any(|&item| accesses.report_origin(reader, key, item as usize, findings)) {
+    if elements
+        .iter()
+        .any(|&item| accesses.report_invalid_read(reader, key, item as usize, findings))
+    {
         return false;
     }
     let mut sorted = elements.to_vec();
@@ -133,7 +137,7 @@ fn check_elements(
         });
         return false;
     }
-    let Some(torn) = first_split_append(accesses, elements) else { return true };
+    let Some(torn) = first_interleaved_append(accesses, elements) else { return true };
     let present =
         elements.iter().filter(|&&it| look_up_element(accesses, it).writer == torn.writer).count();
     let (kind, flaw) = if present == torn.append_count {
@@ -152,16 +156,18 @@ fn check_elements(
 }
 
 /// Returns an element of the first transaction whose appends are not contiguous. The last transaction may be incomplete.
-fn first_split_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<AppendedElement> {
+fn first_interleaved_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<AppendedElement> {
     let mut unfinished: Option<AppendedElement> = None;
     for &item in elements {
         let next = look_up_element(accesses, item);
         match unfinished {
-            Some(last) if (next.writer, next.ordinal) != (last.writer, last.ordinal + 1) => {
+            Some(last)
+                if (next.writer, next.index_in_txn) != (last.writer, last.index_in_txn + 1) =>
+            {
                 return Some(last);
             }
-            None if next.ordinal != 0 => return Some(next),
-            _ => unfinished = (next.ordinal + 1 < next.append_count).then_some(next),
+            None if next.index_in_txn != 0 => return Some(next),
+            _ => unfinished = (next.index_in_txn + 1 < next.append_count).then_some(next),
         }
     }
     None
@@ -175,13 +181,14 @@ fn check_atomic(
     findings: &mut Findings<'_>,
 ) {
     for access in accesses.of_key(key) {
-        let Some(&item) = access.observed.and_then(|it| elements[..to_index(it)].last()) else {
+        let Some(&item) = access.observed.and_then(|it| elements[..state_to_index(it)].last())
+        else {
             continue;
         };
         let last = look_up_element(accesses, item);
         if last.writer == access.transaction {
             access.report_future_read(findings);
-        } else if last.ordinal + 1 < last.append_count {
+        } else if last.index_in_txn + 1 < last.append_count {
             findings.add(Kind::IntermediateRead, |names| {
                 let (reader, key) = (names.transaction(access.transaction), names.key(key));
                 let (writer, item) =

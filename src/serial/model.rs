@@ -17,7 +17,7 @@ pub struct Config {
     pub transaction_count: usize,
     /// The number of concurrent clients; at least 1.
     pub client_count: usize,
-    /// Keys in use at one time, at least 1. Lists are replaced before they grow long.
+    /// The number of keys in use at one time; at least 1. A list's key is replaced before the list grows long.
     pub key_count: u32,
     /// How many of a thousand transactions have an unknown outcome. Half of those take effect, later.
     pub unknown_per_mille: u32,
@@ -72,7 +72,7 @@ pub enum Flaw {
     SplitByOperation,
     /// Reads from a snapshot, and fails a transaction whose written keys have changed since.
     SnapshotIsolation,
-    /// Reads from a snapshot, and always commits.
+    /// Transactions read from a snapshot, and commit without checking for write conflicts.
     UncheckedSnapshot,
     /// Answers read-only transactions from a lagging replica.
     StaleReplica,
@@ -80,7 +80,7 @@ pub enum Flaw {
     ExecutesTwice,
     /// Sometimes loses the last operation of a transaction.
     LosesLastOperation,
-    /// Executes transactions that are reported as failed.
+    /// Transactions that are reported as failed take effect anyway.
     NoRollback,
 }
 
@@ -126,7 +126,7 @@ struct OpenTxn {
 }
 
 impl ModelDatabase {
-    /// Lets one client take one step, and returns its transaction if that has ended.
+    /// Advances a random simulated client by one step. Returns its transaction if the step completed it.
     fn tick(&mut self) -> Option<Transaction> {
         // Sometimes advance the time by zero, to simulate a coarse clock.
         self.now += self.random.u64(..3);
@@ -218,7 +218,7 @@ impl ModelDatabase {
         if self.config.workload != Workload::Transfers {
             return (0..self.random.u8(1..=4)).map(|_| self.random_operation()).collect();
         }
-        // Read all counters less often the more counters there are.
+        // Occasionally read all counters instead of making a transfer; more rarely if there are many counters.
         if self.random.i64(0..=keys) == 0 {
             return (0..keys).map(|key| Operation::Read { key: key.into(), value: None }).collect();
         }

@@ -10,24 +10,24 @@
 //! All of the earlier version then precede the later one's writer. The last two rules can hold for
 //! quadratically many pairs, so only the closest pairs get edges. The search enforces the rest.
 
-use crate::accesses::{Access, Accesses, ValueOrigin, to_index};
+use crate::accesses::{Access, Accesses, ValueOrigin, state_to_index};
 use crate::anomaly::Findings;
-use crate::graph::{Dependency, Evidence, GraphBuilder};
+use crate::graph::{Dependency, GraphBuilder, OrderEvidence};
 use crate::history::{KeyType, to_u32};
 
-/// Reports reads of `key` that have no writer, and records that the only writer of a value that was read has committed.
+/// Reports reads of `key` whose value has no valid writer. Marks the sole writer of a read value as committed.
 pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
     for &index in &accesses.by_key[key] {
         let read = accesses.all[index];
-        let Some(item) = read.observed.map(to_index) else { continue };
-        match accesses.origins[item] {
+        let Some(item) = read.observed.map(state_to_index) else { continue };
+        match accesses.value_origins[item] {
             ValueOrigin::OneWriter { access, .. } if access == index => {
                 read.report_future_read(findings);
             }
             ValueOrigin::OneWriter { access, .. } => {
                 accesses.is_committed[accesses.all[access].transaction] = true;
             }
-            _ => _ = accesses.report_origin(read.transaction, key, item, findings),
+            _ => _ = accesses.report_invalid_read(read.transaction, key, item, findings),
         }
     }
 }
@@ -35,8 +35,12 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
 /// Adds to `graph` the dependencies that follow from reads and writes of all register keys.
 pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     let keys = accesses.history.keys.iter().enumerate();
-    let mut versions =
-        Versions { accesses, graph, all: Vec::new(), version_of: vec![0; accesses.all.len()] };
+    let mut versions = RegisterVersions {
+        accesses,
+        graph,
+        all: Vec::new(),
+        version_by_access: vec![0; accesses.all.len()],
+    };
     for (key, _) in keys.filter(|(_, key)| key.kind == KeyType::Register) {
         let initial = versions.add_writers(key);
         versions.add_readers(key, initial);
@@ -51,40 +55,40 @@ pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     }
 }
 
-struct Version {
+struct RegisterVersion {
     key: usize,
     /// The transaction that wrote this version; `None` for the key's initial absence.
     writer: Option<usize>,
-    /// The auxiliary graph node that follows the writer and all readers. It exists once there is a reader.
+    /// The helper graph node that is ordered after this value's writer and all its readers; `None` without readers.
     after_readers_node: Option<usize>,
     /// The transaction that read this version and overwrote it. Two of them would have been reported as a lost update.
-    successor: Option<usize>,
+    next_writer: Option<usize>,
     /// The start time of the transaction that wrote this version.
     writer_start: u64,
-    /// The earliest end time among the writer and the readers, with its transaction.
+    /// The end time and index of the first transaction to end among this value's writer and readers.
     earliest_end: (u64, usize),
-    /// The latest start time among the writer and the readers, with its transaction.
+    /// The start time and index of the last transaction to start among this value's writer and readers.
     latest_start: (u64, usize),
 }
 
-struct Versions<'a> {
+struct RegisterVersions<'a> {
     accesses: &'a Accesses<'a>,
     graph: &'a mut GraphBuilder,
     /// The versions of all keys processed so far: each key's initial version, then the rest by writer start time.
-    all: Vec<Version>,
+    all: Vec<RegisterVersion>,
     /// For each access that is a committed write, the index of its version in `all`.
-    version_of: Vec<u32>,
+    version_by_access: Vec<u32>,
 }
 
-impl Versions<'_> {
+impl RegisterVersions<'_> {
     /// Adds the initial version of `key`, and one for each committed write. Returns the index of the initial version.
     fn add_writers(&mut self, key: usize) -> usize {
         let (accesses, initial) = (self.accesses, self.all.len());
-        let blank = || Version {
+        let blank = || RegisterVersion {
             key,
             writer: None,
             after_readers_node: None,
-            successor: None,
+            next_writer: None,
             writer_start: 0,
             earliest_end: (0, 0),
             latest_start: (0, 0),
@@ -94,8 +98,8 @@ impl Versions<'_> {
             let Access { transaction, effect, .. } = accesses.all[index];
             if effect.is_some() && accesses.is_committed[transaction] {
                 let record = &accesses.history.records[transaction];
-                self.version_of[index] = to_u32(self.all.len());
-                self.all.push(Version {
+                self.version_by_access[index] = to_u32(self.all.len());
+                self.all.push(RegisterVersion {
                     writer: Some(transaction),
                     writer_start: record.start,
                     earliest_end: (record.deadline(), transaction),
@@ -111,12 +115,13 @@ impl Versions<'_> {
         let accesses = self.accesses;
         let mut reads: Vec<(&Access, usize)> = Vec::new();
         for access in accesses.of_key(key) {
-            let is_initial = |found| accesses.origins[to_index(found)] == ValueOrigin::Initial;
+            let is_initial =
+                |found| accesses.value_origins[state_to_index(found)] == ValueOrigin::Initial;
             let absence = access.observed.is_some_and(is_initial).then_some(initial);
             reads.extend(self.version_read_by(access).or(absence).map(|version| (access, version)));
         }
         for &(access, version) in reads.iter().filter(|(access, _)| access.effect.is_some()) {
-            self.all[version].successor = Some(access.transaction);
+            self.all[version].next_writer = Some(access.transaction);
         }
         for (access, version) in reads {
             let (reader, version, graph) =
@@ -135,7 +140,7 @@ impl Versions<'_> {
             if let Some(writer) = version.writer {
                 graph.add_edge(writer, reader, Dependency::WriteRead, key);
             }
-            if let Some(successor) = version.successor.filter(|&it| it != reader) {
+            if let Some(successor) = version.next_writer.filter(|&it| it != reader) {
                 graph.add_edge(reader, successor, Dependency::ReadWrite, key);
             }
         }
@@ -144,8 +149,9 @@ impl Versions<'_> {
     /// Returns the index of the version that `access` read, if it read a register value with a single writer.
     fn version_read_by(&self, access: &Access) -> Option<usize> {
         let is_register = self.accesses.history.keys[access.key].kind == KeyType::Register;
-        match self.accesses.origins[to_index(access.observed.filter(|_| is_register)?)] {
-            ValueOrigin::OneWriter { access, .. } => Some(self.version_of[access] as usize),
+        match self.accesses.value_origins[state_to_index(access.observed.filter(|_| is_register)?)]
+        {
+            ValueOrigin::OneWriter { access, .. } => Some(self.version_by_access[access] as usize),
             _ => None,
         }
     }
@@ -162,12 +168,16 @@ impl Versions<'_> {
         for earlier in first..self.all.len() {
             let (time, ended) = self.all[earlier].earliest_end;
             let next = self.all[first..].partition_point(|it| it.writer_start <= time);
-            // A version without readers needs no edge, because the real-time edges imply it.
+            // A written value that was never read needs no edge, because the real-time edges already imply the order.
             if let Some(&later) =
                 soonest.get(next).filter(|_| self.all[earlier].after_readers_node.is_some())
             {
                 let later_txn = self.all[later].writer.expect("a written version");
-                self.add_edge(earlier, later, Some(Evidence::Time { earlier: ended, later_txn }));
+                self.add_edge(
+                    earlier,
+                    later,
+                    Some(OrderEvidence::RealTime { earlier_txn: ended, later_txn }),
+                );
             }
         }
     }
@@ -177,8 +187,9 @@ impl Versions<'_> {
         let mut by_end: Vec<usize> = (first..self.all.len()).collect();
         by_end.sort_by_key(|&version| self.all[version].earliest_end);
         for later in first..self.all.len() {
-            let Version { writer_start, earliest_end, latest_start: (time, later_txn), .. } =
-                self.all[later];
+            let RegisterVersion {
+                writer_start, earliest_end, latest_start: (time, later_txn), ..
+            } = self.all[later];
             let ended_before =
                 |time| by_end.partition_point(|&it| self.all[it].earliest_end.0 < time);
             for &earlier in by_end[ended_before(writer_start)..ended_before(time)]
@@ -188,14 +199,15 @@ impl Versions<'_> {
                 // Skip writes that began after `later` was seen: those show up as a stale read, which has a simpler cycle.
                 if self.all[earlier].writer_start <= earliest_end.0 {
                     let ended = self.all[earlier].earliest_end.1;
-                    let evidence = Evidence::Time { earlier: ended, later_txn };
+                    let evidence = OrderEvidence::RealTime { earlier_txn: ended, later_txn };
                     self.add_edge(earlier, later, Some(evidence));
                 }
             }
         }
     }
 
-    /// Orders versions by atomicity: a reader that saw one write of a transaction saw its other writes too, or later ones.
+    /// Infers the order of writes from atomicity: a reader that saw one write of a transaction saw its other writes
+    /// too, or later ones.
     fn order_by_snapshot(&mut self, reader: usize) {
         let accesses = self.accesses;
         let reads = accesses.of_transaction(reader);
@@ -212,16 +224,16 @@ impl Versions<'_> {
                 && accesses.history.records[write.transaction].deadline()
                     >= self.all[later].writer_start
             {
-                let evidence = Evidence::Snapshot { reader };
-                self.add_edge(self.version_of[index] as usize, later, Some(evidence));
+                let evidence = OrderEvidence::ConsistentRead { reader };
+                self.add_edge(self.version_by_access[index] as usize, later, Some(evidence));
             }
         }
     }
 
-    fn add_edge(&mut self, earlier: usize, later: usize, evidence: Option<Evidence>) {
+    fn add_edge(&mut self, earlier: usize, later: usize, evidence: Option<OrderEvidence>) {
         let (version, writer) = (&self.all[earlier], self.all[later].writer);
         // Skip a writer that read the earlier version: it has its edges already, and another would create a false cycle.
-        if earlier == later || version.successor == writer {
+        if earlier == later || version.next_writer == writer {
             return;
         }
         let (from, dependency) = match (version.after_readers_node, version.writer) {

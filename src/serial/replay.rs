@@ -1,7 +1,7 @@
 //! Verifies a serial order by executing it. It shares no code with the graph and the search, so their bugs cannot pass
 //! a history.
 
-use crate::history::{Action, History, KeyType, to_u32};
+use crate::history::{History, InternedOp, KeyType, to_u32};
 use crate::transaction::Outcome;
 
 /// A key's value. The key's type decides which field is used.
@@ -36,17 +36,17 @@ pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
 }
 
 /// Executes one action, and returns whether its result matches the recorded one.
-fn replay_action(history: &History, key: usize, action: &Action, state: &mut KeyState) -> bool {
+fn replay_action(history: &History, key: usize, action: &InternedOp, state: &mut KeyState) -> bool {
     let key = &history.keys[key];
     match action {
-        Action::Append(item) => state.list.push(to_u32(*item)),
-        Action::Write(item) => state.register = Some(*item),
-        Action::Increment { by, result } => {
+        InternedOp::Append(item) => state.list.push(to_u32(*item)),
+        InternedOp::Write(item) => state.register = Some(*item),
+        InternedOp::Increment { by, result } => {
             state.counter += by;
             return result.is_none_or(|result| result == state.counter);
         }
-        Action::ReadList(elements) => return state.list == history.list_contents(elements),
-        Action::Read(item) => {
+        InternedOp::ReadList(elements) => return state.list == history.list_contents(elements),
+        InternedOp::Read(item) => {
             return match key.kind {
                 KeyType::List => state.list.is_empty(),
                 KeyType::Counter => history.counter_value(*item) == Some(state.counter),

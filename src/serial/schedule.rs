@@ -1,6 +1,6 @@
 //! A partial serial order, which the search extends and truncates at its end.
 
-use crate::accesses::{Access, Accesses, KeyEffect, to_index, to_state};
+use crate::accesses::{Access, Accesses, KeyEffect, index_to_state, state_to_index};
 use crate::graph::Graph;
 use crate::history::{KeyType, to_u32};
 
@@ -13,7 +13,7 @@ pub(crate) enum AccessRole {
 
 /// Why a transaction cannot be appended to the serial order yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Blocker {
+pub(crate) enum BlockReason {
     /// A predecessor in the dependency graph is not yet in the serial order.
     Predecessor,
     /// Another reader or writer (as given by the role) of this key must be ordered first.
@@ -23,14 +23,14 @@ pub(crate) enum Blocker {
 pub(crate) struct SerialOrder<'a> {
     pub(crate) accesses: &'a Accesses<'a>,
     pub(crate) graph: &'a Graph,
-    /// The graph nodes that are in the order so far, including auxiliary junctions.
+    /// The serial order so far, as graph nodes: transactions, and the helper nodes (junctions) between them.
     pub(crate) placed_nodes: Vec<usize>,
     pub(crate) is_placed: Vec<bool>,
     /// Each key's state after the transactions that are in the serial order so far.
     pub(crate) key_states: Vec<i64>,
-    /// A hash of the set of ordered nodes and of the registers' values, which determine how the order can be extended.
+    /// A hash that identifies this search state: the set of graph nodes ordered so far, and the registers' values.
     pub(crate) fingerprint: u128,
-    /// The total work done so far, in the steps that the search budget counts.
+    /// The work spent on building the serial order, which counts toward the search's step limit.
     pub(crate) work_steps: u64,
     /// For each graph node, the number of edges from nodes that are not yet in the serial order.
     unplaced_in_edges: Vec<u32>,
@@ -38,8 +38,9 @@ pub(crate) struct SerialOrder<'a> {
     pending_readers: Vec<u32>,
     /// The previous key state for each write in the serial order so far, restored when backtracking.
     undo_log: Vec<i64>,
-    /// Circular lists of the unplaced accesses by start time, one per key and role. Each entry holds its previous and
-    /// next member, and keeps both when it is unlinked, so that it can be relinked in constant time.
+    /// Circular lists of the accesses not yet in the serial order, by start time: one for each key's readers and one
+    /// for its writers. Each entry holds its previous and next member, and keeps both when it is unlinked, so that it
+    /// can be relinked in constant time.
     unplaced_lists: Vec<[u32; 2]>,
 }
 
@@ -49,7 +50,7 @@ impl<'a> SerialOrder<'a> {
         let keys = &accesses.history.keys;
         let initial = keys.iter().map(|key| match key.kind {
             KeyType::List | KeyType::Counter => 0,
-            _ => to_state(key.nil_id),
+            _ => index_to_state(key.nil_id),
         });
         let members = 2 * (accesses.all.len() + keys.len());
         let mut schedule = Self {
@@ -85,20 +86,20 @@ impl<'a> SerialOrder<'a> {
         schedule
     }
 
-    pub(crate) fn find_blocker(&self, transaction: usize) -> Option<Blocker> {
+    pub(crate) fn find_blocker(&self, transaction: usize) -> Option<BlockReason> {
         if self.unplaced_in_edges[transaction] > 0 {
-            return Some(Blocker::Predecessor);
+            return Some(BlockReason::Predecessor);
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
             let (key, state) = (access.key, self.key_states[access.key]);
             if access.observed.is_some_and(|found| found != state) {
-                return Some(Blocker::Key(key, AccessRole::Writer));
+                return Some(BlockReason::Key(key, AccessRole::Writer));
             }
             let spoils_a_read = match access.effect? {
                 KeyEffect::Write { .. } => {
                     let own_reads = u32::from(access.observed.is_some());
-                    self.accesses.is_unique_state(key, state)
-                        && self.pending_readers[to_index(state)] > own_reads
+                    self.accesses.state_never_recurs(key, state)
+                        && self.pending_readers[state_to_index(state)] > own_reads
                 }
                 // The append is not known to have committed, so no read contains it, and all readers of the list must
                 // precede it.
@@ -107,15 +108,16 @@ impl<'a> SerialOrder<'a> {
                 }
                 _ => false,
             };
-            spoils_a_read.then_some(Blocker::Key(key, AccessRole::Reader))
+            spoils_a_read.then_some(BlockReason::Key(key, AccessRole::Reader))
         })
     }
 
-    /// Returns which other accesses of the key (readers, writers) may conflict with ordering `access` before them.
+    /// Returns whether the key's other readers, writers or both could be invalidated by ordering `access` first.
     pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [AccessRole] {
-        // No conflict is possible for a state that never repeats: the graph puts its other readers first, and no writer
-        // can precede.
-        if access.observed.is_some_and(|found| self.accesses.is_unique_state(access.key, found)) {
+        // No conflict is possible if the value read never recurs: the graph orders its other readers first, and no
+        // writer can precede.
+        if access.observed.is_some_and(|found| self.accesses.state_never_recurs(access.key, found))
+        {
             return &[];
         }
         match access.effect {
@@ -125,7 +127,7 @@ impl<'a> SerialOrder<'a> {
         }
     }
 
-    /// Whether this unblocked transaction can be appended to the order without ruling out any solution.
+    /// Whether appending this ready transaction to the serial order rules out no valid order, so needs no search.
     pub(crate) fn is_safe_to_place(&self, transaction: usize) -> bool {
         let mut txn_accesses = self.accesses.of_transaction(transaction).iter();
         self.accesses.is_committed[transaction]
@@ -144,7 +146,7 @@ impl<'a> SerialOrder<'a> {
         std::iter::successors(next(&head), next).map(|member| &self.accesses.all[member / 2])
     }
 
-    /// Appends an unblocked transaction, and then all graph nodes that can be ordered without searching.
+    /// Appends an unblocked transaction to the serial order, then all graph nodes whose position needs no search.
     pub(crate) fn place_transaction(&mut self, transaction: usize) {
         let mut ready = Vec::new();
         self.push_node(transaction, &mut ready);
@@ -205,8 +207,8 @@ impl<'a> SerialOrder<'a> {
     /// Returns the key's state if `access` were executed next, or `None` if `access` only reads.
     pub(crate) fn state_after(&self, access: &Access) -> Option<i64> {
         Some(match access.effect? {
-            KeyEffect::Append { count } => self.key_states[access.key] + to_state(count),
-            KeyEffect::Write { value_id } => to_state(value_id),
+            KeyEffect::Append { count } => self.key_states[access.key] + index_to_state(count),
+            KeyEffect::Write { value_id } => index_to_state(value_id),
             KeyEffect::Add { delta } => self.key_states[access.key] + delta,
         })
     }
@@ -214,7 +216,8 @@ impl<'a> SerialOrder<'a> {
     fn set_state(&mut self, access: &Access, state: i64) {
         let old = std::mem::replace(&mut self.key_states[access.key], state);
         if matches!(access.effect, Some(KeyEffect::Write { .. })) {
-            self.fingerprint ^= hash128(2 * to_index(old) + 1) ^ hash128(2 * to_index(state) + 1);
+            self.fingerprint ^=
+                hash128(2 * state_to_index(old) + 1) ^ hash128(2 * state_to_index(state) + 1);
         }
     }
 
@@ -245,7 +248,7 @@ impl<'a> SerialOrder<'a> {
         let key = &self.accesses.history.keys[access.key];
         access.observed.map(|found| match key.kind {
             KeyType::List | KeyType::Counter => key.nil_id,
-            _ => to_index(found),
+            _ => state_to_index(found),
         })
     }
 
@@ -264,7 +267,7 @@ fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
         Some(KeyEffect::Add { .. }) => true,
         Some(KeyEffect::Write { value_id }) => {
-            !accesses.is_unique_state(access.key, to_state(value_id))
+            !accesses.state_never_recurs(access.key, index_to_state(value_id))
         }
         _ => false,
     };

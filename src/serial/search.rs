@@ -16,21 +16,21 @@ pub(crate) enum SearchResult {
     /// A valid order of all successful transactions, and of those with unknown outcome that it needs.
     OrderFound(Vec<usize>),
     /// No valid order exists. Holds the transaction that the search could not get past.
-    Exhausted(usize),
+    NoValidOrder(usize),
     /// The step limit was reached. Holds the transaction that the search could not get past.
-    Stopped(usize),
+    StepLimitReached(usize),
 }
 
 /// Searches for a valid serial order. `graph` must be acyclic, and `effort` multiplies the step limits.
 pub(crate) fn search(accesses: &Accesses<'_>, graph: &Graph, effort: u32) -> SearchResult {
     let first = match SearchPass::new(accesses, graph, Backtracking::Backjump).run(effort) {
-        SearchResult::Exhausted(furthest) | SearchResult::Stopped(furthest) => furthest,
+        SearchResult::NoValidOrder(furthest) | SearchResult::StepLimitReached(furthest) => furthest,
         order @ SearchResult::OrderFound(_) => return order,
     };
     let later =
         |second| std::cmp::max_by_key(first, second, |&it| accesses.history.records[it].end);
     match SearchPass::new(accesses, graph, Backtracking::Chronological).run(effort) {
-        SearchResult::Stopped(second) => SearchResult::Stopped(later(second)),
+        SearchResult::StepLimitReached(second) => SearchResult::StepLimitReached(later(second)),
         result => result,
     }
 }
@@ -46,20 +46,20 @@ struct SearchPass<'a> {
     backtracking: Backtracking,
     schedule: SerialOrder<'a>,
     candidate_finder: CandidateFinder,
-    /// The choices that led to `schedule`.
-    decisions: Vec<Decision>,
+    /// The stack of backtracking points that led to the partial serial order in `schedule`.
+    decisions: Vec<ChoicePoint>,
     /// The fingerprints of the partial orders from which the search has backtracked.
     dead_ends: Set<u128>,
     /// The search's best progress: the longest prefix of `txns_by_end` that it has managed to order.
-    best_progress: usize,
-    /// For each key, the value of `best_progress` when the key last blocked the search. Backjumping targets the keys
-    /// whose entry equals the current `best_progress`.
-    stuck_at: Vec<Option<usize>>,
+    longest_prefix: usize,
+    /// For each key, the value of `longest_prefix` when the key last blocked the search. Backjumping targets the keys
+    /// whose entry equals the current `longest_prefix`.
+    key_blocked_at: Vec<Option<usize>>,
 }
 
-/// A choice of the search that can be undone.
-struct Decision {
-    schedule_len: usize,
+/// A backtracking point, at which the search chose the next transaction of the serial order.
+struct ChoicePoint {
+    placed_node_count: usize,
     /// The position in `txns_by_end` of the first transaction that is not yet in the order.
     first_unplaced: usize,
     /// The index of the next candidate transaction to try, if any. The candidates are recomputed when backtracking.
@@ -75,8 +75,8 @@ impl<'a> SearchPass<'a> {
             schedule,
             decisions: Vec::new(),
             dead_ends: Set::default(),
-            best_progress: 0,
-            stuck_at: vec![None; accesses.history.keys.len()],
+            longest_prefix: 0,
+            key_blocked_at: vec![None; accesses.history.keys.len()],
         }
     }
 
@@ -95,18 +95,18 @@ impl<'a> SearchPass<'a> {
                 return SearchResult::OrderFound(self.schedule.placed_nodes);
             };
             let steps = self.work_steps();
-            if due > self.best_progress {
-                (self.best_progress, steps_to_furthest) = (due, steps);
+            if due > self.longest_prefix {
+                (self.longest_prefix, steps_to_furthest) = (due, steps);
             }
             if steps >= steps_max || steps - steps_to_furthest >= stalled_max {
-                return SearchResult::Stopped(accesses.txns_by_end[self.best_progress]);
+                return SearchResult::StepLimitReached(accesses.txns_by_end[self.longest_prefix]);
             }
             let list = self.candidate_finder.find_candidates(&self.schedule, transaction);
             let is_dead = self.dead_ends.contains(&self.schedule.fingerprint);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
                 let next_candidate = Some(choice + 1).filter(|&next| next < list.len());
-                self.decisions.push(Decision {
-                    schedule_len: self.schedule.placed_nodes.len(),
+                self.decisions.push(ChoicePoint {
+                    placed_node_count: self.schedule.placed_nodes.len(),
                     first_unplaced: due,
                     next_candidate,
                 });
@@ -115,29 +115,32 @@ impl<'a> SearchPass<'a> {
             } else if let Some(resumed) = self.backtrack() {
                 (due, choice) = resumed;
             } else {
-                return SearchResult::Exhausted(accesses.txns_by_end[self.best_progress]);
+                return SearchResult::NoValidOrder(accesses.txns_by_end[self.longest_prefix]);
             }
         }
     }
 
-    /// Undoes choices until one has an alternative. Returns that choice's `first_unplaced`, and the alternative.
+    /// Backtracks to a decision with an untried candidate. Returns its `first_unplaced` and the candidate's index.
     fn backtrack(&mut self) -> Option<(usize, usize)> {
-        let now = Some(self.best_progress);
+        let now = Some(self.longest_prefix);
         for &key in &self.candidate_finder.blocking_keys {
-            self.stuck_at[key] = now;
+            self.key_blocked_at[key] = now;
         }
         loop {
             self.dead_ends.insert(self.schedule.fingerprint);
-            let Decision { schedule_len, first_unplaced, next_candidate } = self.decisions.pop()?;
-            let chosen =
-                self.schedule.accesses.of_transaction(self.schedule.placed_nodes[schedule_len]);
-            self.schedule.truncate(schedule_len);
-            let is_suspect = chosen.iter().any(|it| self.stuck_at[it.key] == now);
+            let ChoicePoint { placed_node_count, first_unplaced, next_candidate } =
+                self.decisions.pop()?;
+            let chosen = self
+                .schedule
+                .accesses
+                .of_transaction(self.schedule.placed_nodes[placed_node_count]);
+            self.schedule.truncate(placed_node_count);
+            let is_suspect = chosen.iter().any(|it| self.key_blocked_at[it.key] == now);
             if is_suspect {
                 // Mark all of this transaction's keys as blocking, as an earlier choice on any of them may have forced
                 // this one.
                 for access in chosen {
-                    self.stuck_at[access.key] = now;
+                    self.key_blocked_at[access.key] = now;
                 }
             }
             if let Some(next_candidate) = next_candidate
@@ -155,11 +158,11 @@ impl<'a> SearchPass<'a> {
     }
 }
 
-/// The maximum number of steps without progress, which take about a second.
+/// The number of steps without progress (about a second) after which the search for a serial order gives up.
 const STALLED_STEPS_MAX: u64 = 50_000_000;
 
-/// The step budget per access, which keeps the search linear in the history's size.
+/// The search steps allowed per key access in the history, which keeps the search time linear.
 const STEPS_PER_ACCESS: u64 = 1_000;
 
-/// The steps charged for each remembered dead end, so that the step limit also bounds memory.
+/// The search steps counted for each failed partial order that is cached, so the step limit also bounds memory.
 const STEPS_PER_DEAD_END: u64 = 50;

@@ -20,7 +20,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// A transaction that ran during `time`.
+    /// Creates a transaction whose start and end times are the bounds of `time`.
     pub fn new(
         client: impl Into<Value>,
         time: RangeInclusive<u64>,
@@ -82,7 +82,7 @@ pub enum Operation {
         /// The new value, if the client received it.
         result: Option<i64>,
     },
-    /// Reads a register or a counter, or finds any key absent.
+    /// A read of a register or a counter, or a read that found a key of any type missing.
     Read {
         /// The key that was read.
         key: Value,

@@ -26,10 +26,10 @@ pub enum Verdict {
         /// The number of anomalies found. There may be more, because the check ends with the first stage that finds any.
         count: usize,
     },
-    /// No anomaly was found, but no order either before the search reached its limit.
+    /// Inconclusive: no anomaly was found, but the search hit its step limit before finding a valid serial order.
     #[non_exhaustive]
     Undecided {
-        /// The search did not get past this transaction.
+        /// The transaction that the search was unable to add to the serial order.
         stuck_at: TxnRef,
     },
 }
@@ -61,14 +61,14 @@ pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
             assert!(replay::is_valid_order(history, &order), "the search found a wrong order");
             Verdict::Serializable { order }
         }
-        SearchResult::Exhausted(furthest) => {
+        SearchResult::NoValidOrder(furthest) => {
             findings.add(Kind::NoSerialOrder, |names| {
                 let furthest = names.transaction(furthest);
                 format!("The search ruled out every order. None of them got past {furthest}.")
             });
             violation_verdict(findings)
         }
-        SearchResult::Stopped(furthest) => {
+        SearchResult::StepLimitReached(furthest) => {
             Verdict::Undecided { stuck_at: Labeler::new(history).txn_ref(furthest) }
         }
     }

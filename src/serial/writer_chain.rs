@@ -4,7 +4,7 @@ use crate::accesses::Accesses;
 use crate::anomaly::{Findings, Kind};
 use crate::graph::{Dependency, GraphBuilder};
 
-/// The writers of one key whose order is known, as sorted pairs of the previous state and the transaction.
+/// One key's writers whose order is known, as sorted `(key state before the write, transaction)` pairs.
 pub(crate) type WriterChain = Vec<(i64, usize)>;
 
 /// Returns the writers of `key` that can be ordered, because each observed a prior state that never repeats.
@@ -12,12 +12,12 @@ pub(crate) fn infer_order(accesses: &Accesses<'_>, key: usize) -> WriterChain {
     let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
     let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
     let mut chain: WriterChain =
-        placed.filter(|&(state, _)| accesses.is_unique_state(key, state)).collect();
+        placed.filter(|&(state, _)| accesses.state_never_recurs(key, state)).collect();
     chain.sort_unstable();
     chain
 }
 
-/// Reports pairs of transactions that both changed the same state of `key`.
+/// Reports lost updates: pairs of transactions that saw the same value of `key` and both changed it.
 pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
     for pair in infer_order(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         findings.add(Kind::LostUpdate, |names| {

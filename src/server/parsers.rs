@@ -6,7 +6,7 @@ use std::path::Path;
 
 use sunstar_cli::byte_size;
 pub use sunstar_migration::{
-    cluster_nodes, log_commands, manifest_parts, redis_replies, redis_url,
+    log_commands, parse_cluster_nodes, parse_manifest_entries, parse_redis_replies, parse_redis_url,
 };
 pub use sunstar_remote::http::parse_response as http_response;
 

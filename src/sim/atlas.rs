@@ -31,7 +31,7 @@ pub enum DiskDamage {
 
 /// Tracks the nodes whose disk damage is not repaired yet.
 #[derive(Clone, Debug, Default)]
-pub struct DamageTracker {
+pub struct DiskDamageTracker {
     damaged: VecMap<NodeId, DiskDamage>,
 }
 
@@ -46,7 +46,7 @@ pub struct RepairProgress {
     pub is_voter: bool,
 }
 
-impl DamageTracker {
+impl DiskDamageTracker {
     /// Whether a node's disk may be damaged. `voters` lists the voters of every group configuration that is in use or
     /// may come into use.
     pub fn may_damage<'a>(
@@ -80,7 +80,7 @@ impl DamageTracker {
         self.damaged.iter().map(|(&node, &damage)| (node, damage))
     }
 
-    /// Clears a node's damage if `condition` shows that it is repaired, and returns whether it did.
+    /// Marks a node's disk as undamaged if `condition` shows that it is repaired. Returns whether it is.
     pub fn recheck(&mut self, node: NodeId, condition: RepairProgress) -> bool {
         let RepairProgress { is_intact, would_restart_intact, is_voter } = condition;
         let is_repaired = match self.damage_of(node) {
@@ -109,10 +109,10 @@ mod tests {
     #[test]
     fn at_most_a_minority_of_each_configuration_is_damaged() {
         let three = [node_ids(&[1, 2, 3]), node_ids(&[3, 4, 5])];
-        let may_damage = |tracker: &DamageTracker, id, sets: &[Vec<NodeId>]| {
+        let may_damage = |tracker: &DiskDamageTracker, id, sets: &[Vec<NodeId>]| {
             tracker.may_damage(NodeId(id), sets.iter().map(Vec::as_slice))
         };
-        let mut tracker = DamageTracker::default();
+        let mut tracker = DiskDamageTracker::default();
         assert!((1..=6).all(|id| may_damage(&tracker, id, &three)));
         tracker.mark_damaged(NodeId(1));
         let allowed: Vec<u64> = (1..=6).filter(|&id| may_damage(&tracker, id, &three)).collect();
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn damage_is_cleared_only_after_a_full_repair() {
-        let (mut tracker, node) = (DamageTracker::default(), NodeId(1));
+        let (mut tracker, node) = (DiskDamageTracker::default(), NodeId(1));
         tracker.mark_damaged(node);
         let only_in_memory = RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED };
         assert!(!tracker.recheck(node, only_in_memory));

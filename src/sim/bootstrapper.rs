@@ -15,17 +15,17 @@ use super::packet::{Packet, Port};
 /// How long to wait for a peer's handshake or discovery response.
 const RESPONSE_TIMEOUT: Micros = Micros::from_secs(1);
 
-/// A process that looks for its cluster.
+/// A simulated process with an empty data directory, which queries its peers to find or form its cluster.
 #[derive(Debug)]
 pub(super) struct Bootstrapper {
     pub(super) bootstrap: Bootstrap,
     new_cluster: NewCluster,
-    sockets: VecMap<WireId, Socket>,
+    sockets: VecMap<WireId, BootstrapSocket>,
 }
 
-/// A connection on which one frame is awaited.
+/// A connection of a bootstrapping node, which is waiting for a single message.
 #[derive(Debug)]
-struct Socket {
+struct BootstrapSocket {
     /// The queried node and its address; `None` for an inbound connection.
     queried_node: Option<(NodeId, String)>,
     input: AlignedBuf,
@@ -45,14 +45,14 @@ impl Bootstrapper {
             self.close(env, wire, None);
         }
         for (address, hello) in self.bootstrap.tick(env.now) {
-            let (wire, mut bytes) = (env.open(host, &address), Vec::new());
+            let (wire, mut bytes) = (env.open_connection(host, &address), Vec::new());
             hello.encode(&mut bytes);
             env.send_bytes(wire, Side::Caller, &bytes);
             self.open(env.now, wire, Some((hello.wanted_node, address)));
         }
         let origin =
             self.bootstrap.decision().expect("all nodes have the same groups and lanes")?;
-        let cluster = self.bootstrap.cluster(origin, self.new_cluster.clone(), decode_map);
+        let cluster = self.bootstrap.starting_cluster(origin, self.new_cluster.clone(), decode_map);
         Some(cluster.expect("a valid map"))
     }
 
@@ -87,7 +87,8 @@ impl Bootstrapper {
     }
 
     fn open(&mut self, opened_at: Time, wire: WireId, queried_node: Option<(NodeId, String)>) {
-        self.sockets.insert(wire, Socket { queried_node, input: AlignedBuf::new(), opened_at });
+        self.sockets
+            .insert(wire, BootstrapSocket { queried_node, input: AlignedBuf::new(), opened_at });
     }
 
     fn close(&mut self, env: &mut Environment, wire: WireId, reply: Option<PeerHelloReply>) {

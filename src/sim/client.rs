@@ -20,8 +20,8 @@ use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
 use super::limit_trials::TrialOutcome;
-use super::probes::Probe;
-use super::redis_calls::{self, OnceRetry, RedisCall, RequestPurpose, WatchTransaction};
+use super::probes::GuaranteeProbe;
+use super::redis_calls::{self, ExactlyOnceRetry, RedisCall, RequestPurpose, WatchTransaction};
 use super::run_report::Failure;
 use super::workload::{CommandGenerator, Workload};
 use super::world::{ClientEvent, World};
@@ -31,27 +31,27 @@ use super::world::{ClientEvent, World};
 pub(super) struct Client {
     /// The client's ID, unique within the run.
     id: u64,
-    core: Core,
+    protocol: Core,
     generator: CommandGenerator,
     /// The commands that have no outcome yet, by request ID.
     pending: VecMap<u64, Begun>,
-    /// The pending operations that were sent as Redis commands, by ticket.
+    /// The pending operations that were sent as Redis commands, by the client library's request ID.
     redis_operations: VecMap<u64, RedisCall>,
-    /// Pending requests that are not recorded in the history, by ticket.
-    unrecorded_calls: VecMap<u64, RequestPurpose>,
+    /// The pending requests that are left out of the checked history, by request ID.
+    unrecorded_requests: VecMap<u64, RequestPurpose>,
     /// The exactly-once (`ONCE`) commands that are scheduled for a retry.
-    retries: Vec<OnceRetry>,
+    retries: Vec<ExactlyOnceRetry>,
     /// The `WATCH` transactions that are waiting to send their next request.
     watch_transactions: Vec<WatchTransaction>,
-    /// The probe that generates this client's requests, if any.
-    pub(super) probe: Option<Probe>,
-    /// The outcomes of limit tests, until the run collects them.
+    /// The checker of one guarantee, such as availability or TTLs, that generates this client's requests, if any.
+    pub(super) guarantee_probe: Option<GuaranteeProbe>,
+    /// The outcomes of requests that test resource limits, kept until the simulation collects them.
     trial_outcomes: Vec<(usize, TrialOutcome)>,
     /// The client's session token for exactly-once (`ONCE`) commands.
     session_token: Option<Vec<u8>>,
     /// The sequence number of the next exactly-once (`ONCE`) command.
     next_sequence: u64,
-    /// Chooses how operations are encoded, and which unrecorded commands are sent.
+    /// The RNG that picks each operation's encoding, and the extra commands that stay out of the checked history.
     random: fastrand::Rng,
     next_request_id: u64,
     /// Whether the client generates its own commands whenever it is polled with a workload.
@@ -71,7 +71,7 @@ pub(super) type Records = Vec<Record>;
 /// The low bits of a global connection ID that hold the client's local ID. The high bits hold the client's number.
 pub(super) const LOCAL_ID_BITS: u32 = 32;
 
-pub(super) const fn client_of(connection: ConnectionId) -> u64 {
+pub(super) const fn client_of_connection(connection: ConnectionId) -> u64 {
     connection.0 >> LOCAL_ID_BITS
 }
 
@@ -86,12 +86,12 @@ impl Client {
         let options = Options { seed: random.u64(..), ..options };
         Self {
             id,
-            core: Core::new(addresses, options),
+            protocol: Core::new(addresses, options),
             redis_operations: VecMap::new(),
-            unrecorded_calls: VecMap::new(),
+            unrecorded_requests: VecMap::new(),
             retries: Vec::new(),
             watch_transactions: Vec::new(),
-            probe: None,
+            guarantee_probe: None,
             trial_outcomes: Vec::new(),
             session_token: None,
             next_sequence: 1,
@@ -109,12 +109,12 @@ impl Client {
 
     /// Shrinks the chunk sizes, so that all but the shortest commands, and long replies, are transferred in chunks.
     pub(super) fn use_small_chunks(&mut self) {
-        self.core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
+        self.protocol.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
     }
 
-    /// Undoes `use_small_chunks`.
+    /// Restores the default chunk sizes for large requests and replies, undoing `use_small_chunks`.
     pub(super) fn use_default_chunks(&mut self) {
-        self.core.shrink_pieces(usize::MAX, usize::MAX);
+        self.protocol.shrink_pieces(usize::MAX, usize::MAX);
     }
 
     /// Commands without an outcome, the oldest first.
@@ -124,28 +124,28 @@ impl Client {
 
     /// Whether the client's lifetime is over or its shutdown is complete.
     pub(super) fn has_ended(&self, now: Time) -> bool {
-        now >= self.ends_at || self.is_shutting_down && self.core.is_closed()
+        now >= self.ends_at || self.is_shutting_down && self.protocol.is_closed()
     }
 
     /// Starts a graceful shutdown that waits for replies until `until` at the latest.
     pub(super) fn shut_down(&mut self, now: Time, until: Time) {
         self.is_shutting_down = true;
         self.ends_at = self.ends_at.min(until);
-        self.core.shut_down(now);
+        self.protocol.shut_down(now);
     }
 
     pub(super) fn handle(&mut self, event: &ClientEvent, now: Time) {
         match *event {
-            ClientEvent::Timer { .. } => self.core.handle_timeout(now),
+            ClientEvent::Timer { .. } => self.protocol.handle_timeout(now),
             ClientEvent::Connected { connection } => {
-                self.core.handle_connected(local_id(connection), now);
+                self.protocol.handle_connected(local_connection_id(connection), now);
             }
             ClientEvent::Received { connection, ref bytes } => {
-                self.core.handle_bytes(local_id(connection), bytes, now);
+                self.protocol.handle_bytes(local_connection_id(connection), bytes, now);
             }
             ClientEvent::Closed { connection } => {
-                self.connections.remove(&local_id(connection));
-                self.core.handle_closed(local_id(connection), now);
+                self.connections.remove(&local_connection_id(connection));
+                self.protocol.handle_closed(local_connection_id(connection), now);
             }
         }
     }
@@ -170,18 +170,18 @@ impl Client {
             return self.submit(key, operation, now);
         };
         self.next_sequence += 1;
-        let ticket = self.submit_call(&key, &call, reads, now);
+        let ticket = self.submit_redis_command(&key, &call, reads, now);
         self.redis_operations.insert(ticket, redis_call);
         self.add_pending(ticket, key, operation, now);
     }
 
     /// Submits a request that is not recorded in the history.
     fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], purpose: RequestPurpose, now: Time) {
-        let ticket = self.submit_call(key, call, false, now);
-        self.unrecorded_calls.insert(ticket, purpose);
+        let ticket = self.submit_redis_command(key, call, false, now);
+        self.unrecorded_requests.insert(ticket, purpose);
     }
 
-    /// Submits limit test `number`: the encoded command `call` on `key`. `reads` says whether it is read-only.
+    /// Submits the encoded command `call` on `key` as resource limit test `number`. `reads` marks it read-only.
     pub(super) fn submit_limit_test(
         &mut self,
         number: usize,
@@ -190,27 +190,27 @@ impl Client {
         reads: bool,
         now: Time,
     ) {
-        let ticket = self.submit_call(key.as_bytes(), call, reads, now);
-        self.unrecorded_calls.insert(ticket, RequestPurpose::LimitTest(number));
+        let ticket = self.submit_redis_command(key.as_bytes(), call, reads, now);
+        self.unrecorded_requests.insert(ticket, RequestPurpose::LimitTest(number));
     }
 
     pub(super) fn has_pending_trials(&self) -> bool {
-        self.unrecorded_calls.values().any(|it| matches!(it, RequestPurpose::LimitTest(_)))
+        self.unrecorded_requests.values().any(|it| matches!(it, RequestPurpose::LimitTest(_)))
     }
 
     pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, TrialOutcome)> {
         std::mem::take(&mut self.trial_outcomes)
     }
 
-    /// Submits an encoded Redis command, and returns its ticket.
-    fn submit_call(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
+    /// Submits an encoded Redis command, and returns its request ID.
+    fn submit_redis_command(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
         self.submit_command(Command::Call { key, call, reads }, now)
     }
 
     fn submit_command(&mut self, command: Command<'_>, now: Time) -> u64 {
         let ticket = self.next_request_id;
         self.next_request_id += 1;
-        self.core.submit(now, ticket, command).expect("within the limits of key and value");
+        self.protocol.submit(now, ticket, command).expect("within the limits of key and value");
         ticket
     }
 
@@ -219,13 +219,13 @@ impl Client {
         let is_due =
             |watching: &mut WatchTransaction| watching.due_at <= now && !self.is_shutting_down;
         for watching in self.watch_transactions.extract_if(.., is_due).collect::<Vec<_>>() {
-            let (call, redis_call) = watching.next_call();
-            let ticket = self.submit_call(&watching.key, &call, false, now);
+            let (call, redis_call) = watching.next_request();
+            let ticket = self.submit_redis_command(&watching.key, &call, false, now);
             if let Some(redis_call) = redis_call {
                 self.add_pending(ticket, watching.key, redis_call.operation.clone(), now);
                 self.redis_operations.insert(ticket, redis_call);
             } else {
-                self.unrecorded_calls.insert(ticket, RequestPurpose::WatchRequest(watching));
+                self.unrecorded_requests.insert(ticket, RequestPurpose::WatchRequest(watching));
             }
         }
     }
@@ -237,7 +237,7 @@ impl Client {
         }
         for retry in self.retries.extract_if(.., |retry| retry.due_at <= now).collect::<Vec<_>>() {
             if retry.is_reply_retained(self.next_sequence) {
-                let OnceRetry { key, call, first_reply, .. } = retry;
+                let ExactlyOnceRetry { key, call, first_reply, .. } = retry;
                 self.submit_unrecorded(&key, &call, RequestPurpose::Retry(first_reply), now);
             }
         }
@@ -252,7 +252,9 @@ impl Client {
     fn submit_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
         let ticket = self.next_request_id;
         let batch: Vec<_> = commands.iter().map(|(key, it)| native_command(key, it)).collect();
-        self.core.submit_multi(now, ticket, &batch).expect("within all limits, and of one slot");
+        self.protocol
+            .submit_multi(now, ticket, &batch)
+            .expect("within all limits, and of one slot");
         for (key, operation) in commands {
             self.add_pending(self.next_request_id, key, operation, now);
             self.next_request_id += 1;
@@ -277,10 +279,11 @@ impl Client {
             self.submit_generated(workload, world.now());
             self.drive_io(world, records)?;
         }
-        let probe_request = self.probe.as_mut().and_then(|it| it.poll_request(world.now()));
+        let probe_request =
+            self.guarantee_probe.as_mut().and_then(|it| it.poll_request(world.now()));
         if let Some((key, call, reads)) = probe_request {
-            let ticket = self.submit_call(&key, &call, reads, world.now());
-            self.unrecorded_calls.insert(ticket, RequestPurpose::Probe);
+            let ticket = self.submit_redis_command(&key, &call, reads, world.now());
+            self.unrecorded_requests.insert(ticket, RequestPurpose::Probe);
             self.drive_io(world, records)?;
         }
         if let Some(at) = self.deadline(workload) {
@@ -291,14 +294,14 @@ impl Client {
 
     /// Generates and submits a command, if one is due and the in-flight limit allows it.
     fn submit_generated(&mut self, workload: &Workload, now: Time) {
-        let is_full = self.pending.len() >= workload.outstanding_max;
+        let is_full = self.pending.len() >= workload.in_flight_max;
         if self.is_shutting_down || now < self.next_command_at || is_full {
             return;
         }
         let mut commands = self.generator.generate(workload);
         if commands.len() == 1 {
             let (key, operation) = commands.remove(0);
-            self.submit_single(workload, key, operation, now);
+            self.submit_one_operation(workload, key, operation, now);
         } else {
             self.submit_batch(commands, now);
         }
@@ -306,15 +309,15 @@ impl Client {
     }
 
     /// Submits one generated operation, sometimes as a Redis command along with an unrecorded random write.
-    fn submit_single(
+    fn submit_one_operation(
         &mut self,
         workload: &Workload,
         key: Vec<u8>,
         operation: Operation,
         now: Time,
     ) {
-        let is_call = self.random.u32(0..100) < workload.redis_percent;
-        if is_call && self.unrecorded_calls.len() < workload.outstanding_max {
+        let is_call = self.random.u32(0..100) < workload.redis_command_percent;
+        if is_call && self.unrecorded_requests.len() < workload.in_flight_max {
             if self.session_token.is_none() {
                 let open = call_of(["SESSION", "OPEN"]);
                 self.submit_unrecorded(&key, &open, RequestPurpose::OpenSession, now);
@@ -332,7 +335,7 @@ impl Client {
     /// Performs the client library's I/O actions and records its outcomes, until neither is left.
     fn drive_io(&mut self, world: &mut World, records: &mut Records) -> Result<(), Failure> {
         loop {
-            while let Some(action) = self.core.poll_action() {
+            while let Some(action) = self.protocol.poll_action() {
                 self.perform_action(action, world);
             }
             if !self.take_outcomes(world, records)? {
@@ -343,17 +346,17 @@ impl Client {
 
     /// Returns when the client must next be polled.
     fn deadline(&self, workload: Option<&Workload>) -> Option<Time> {
-        let has_capacity = |workload: &Workload| self.pending.len() < workload.outstanding_max;
+        let has_capacity = |workload: &Workload| self.pending.len() < workload.in_flight_max;
         let may_begin = !self.is_shutting_down && workload.is_some_and(has_capacity);
         let begins = may_begin.then_some(self.next_command_at);
-        let calls = self.probe.as_ref().and_then(Probe::deadline);
-        [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
+        let calls = self.guarantee_probe.as_ref().and_then(GuaranteeProbe::deadline);
+        [self.protocol.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
     }
 
     /// Ends the client's process, and records its pending commands as unanswered.
     pub(super) fn terminate(self, world: &mut World, records: &mut Records) {
         for &connection in &self.connections {
-            world.close(self.global_id(connection));
+            world.close(self.global_connection_id(connection));
         }
         let now = world.now();
         records.extend(self.pending.into_values().map(|begun| begun.unanswered(now)));
@@ -363,28 +366,28 @@ impl Client {
         match action {
             Action::Connect { connection, address } => {
                 self.connections.insert(connection);
-                world.connect(self.global_id(connection), &address);
+                world.connect(self.global_connection_id(connection), &address);
             }
             Action::Send { connection } => {
-                let bytes = self.core.unsent(connection);
-                world.send(self.global_id(connection), bytes);
+                let bytes = self.protocol.unsent(connection);
+                world.send(self.global_connection_id(connection), bytes);
                 let count = bytes.len();
-                self.core.handle_sent(connection, count);
+                self.protocol.handle_sent(connection, count);
             }
             Action::Close { connection } => {
                 self.connections.remove(&connection);
-                world.close(self.global_id(connection));
+                world.close(self.global_connection_id(connection));
             }
         }
     }
 
-    fn global_id(&self, own: ConnectionId) -> ConnectionId {
+    fn global_connection_id(&self, own: ConnectionId) -> ConnectionId {
         assert!(own.0 >> LOCAL_ID_BITS == 0, "{own:?}: more connections than can be numbered");
         ConnectionId((self.id << LOCAL_ID_BITS) | own.0)
     }
 }
 
-fn local_id(connection: ConnectionId) -> ConnectionId {
+fn local_connection_id(connection: ConnectionId) -> ConnectionId {
     ConnectionId(connection.0 & ((1 << LOCAL_ID_BITS) - 1))
 }
 

@@ -15,15 +15,15 @@ const AMPLE_MEMORY: u64 = 1 << 30;
 
 /// The configuration of a simulated cluster. All other settings are as in production.
 #[derive(Clone, Debug)]
-pub struct Spec {
+pub struct ClusterSpec {
     /// The core count of each node, in order of node ID from 1.
     pub cores: Vec<u16>,
     /// The number of data groups.
     pub groups: u32,
     /// Whether a new cluster puts its slots in few groups (`reactor::Input::ConcentrateSlotsAtBootstrap`).
-    pub gathers_slots: bool,
+    pub concentrates_slots: bool,
     /// Whether the cluster repairs itself (`reactor::Input::SuperviseAtFirstStart`). The nodes must then send reports.
-    pub is_supervised: bool,
+    pub has_auto_repair: bool,
     /// The number of lanes (leaders) of every second group, starting with the first. The other groups have one.
     pub lanes: u16,
     /// The Raft election timeout; see `raft::RaftConfig`.
@@ -31,7 +31,7 @@ pub struct Spec {
     /// The time between a leader's heartbeats; see `raft::RaftConfig`.
     pub heartbeat_interval: Micros,
     /// The settings of lease reads, if enabled. Injected clock faults then stay within the allowed drift.
-    pub lease: Option<Lease>,
+    pub read_lease: Option<Lease>,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
     /// The number of live log segments above which groups must take snapshots; see `reactor::ReactorConfig`.
@@ -43,10 +43,10 @@ pub struct Spec {
     /// The resource limits of a single request, on every core.
     pub limits: Limits,
     /// The chunk size of slot migrations. With small chunks, even small slots take many rounds to move.
-    pub chunk_bytes: usize,
+    pub migration_chunk_bytes: usize,
     /// The largest cluster in which all nodes monitor each other; see `reactor::Input::LimitFullMesh`.
     pub full_mesh_nodes_max: usize,
-    /// The reported wait for a CPU per event-loop turn; see `reactor::Reactor::record_cpu_wait`.
+    /// The OS scheduling delay reported per event-loop turn; see `reactor::Reactor::record_cpu_wait`.
     pub cpu_wait: Micros,
     /// Whether single batches of peer messages can be lost, duplicated and reordered. With real sockets, that happens
     /// only to whole connections.
@@ -59,24 +59,24 @@ pub struct Spec {
     pub hardware: Option<Hardware>,
 }
 
-impl Spec {
+impl ClusterSpec {
     /// Returns a cluster of single-core nodes, with limits so low that logs are recycled and snapshots are taken.
     pub fn small(nodes: usize, groups: u32) -> Self {
         Self {
             cores: vec![1; nodes],
             groups,
-            gathers_slots: false,
-            is_supervised: false,
+            concentrates_slots: false,
+            has_auto_repair: false,
             lanes: 1,
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),
-            lease: None,
+            read_lease: None,
             segment_bytes: 128 << 10,
             live_segments_max: 3,
             entries_memory_max: 64 << 10,
             memory_max: AMPLE_MEMORY,
             limits: Limits::STANDARD,
-            chunk_bytes: 256 << 10,
+            migration_chunk_bytes: 256 << 10,
             full_mesh_nodes_max: usize::MAX,
             cpu_wait: Micros(0),
             lossy_links: false,
@@ -87,7 +87,7 @@ impl Spec {
     }
 
     /// Returns how many filler values exhaust a node's memory, or 0 if the run does not fill it.
-    pub(super) fn filler_values(&self) -> usize {
+    pub(super) fn values_to_fill_memory(&self) -> usize {
         let bytes = Some(self.memory_max).filter(|&bytes| bytes < AMPLE_MEMORY).unwrap_or(0);
         usize::try_from(bytes).expect("less than ample") / FILLER_VALUE_BYTES
     }

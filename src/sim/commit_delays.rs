@@ -14,13 +14,14 @@ use sunstar_txn::{NO_FENCE, Step};
 
 use super::network::{Network, Route, Side, WireId};
 
-/// The odds (one in N) of delaying each kind of transaction step. Most commits are followed by several `RUN`s.
+/// The odds (one in N) of delaying each kind of request in a cross-group transaction. `Step::Run` is delayed less
+/// often, because most commits are followed by several such requests.
 const DELAY_ONE_IN: [(Step, u32); 3] = [(Step::Try, 3), (Step::TryHolding, 3), (Step::Run, 12)];
 
 /// The minimum time between two injected delays, in which the clients catch up.
 const DELAY_COOLDOWN: Micros = Micros::from_millis(500);
 
-/// The length of an injected delay in µs: about as long as a lease or a gateway's timeout.
+/// The range of injected transaction delays in µs: about as long as a lock's lease or a gateway's timeout.
 const DELAY_MICROS: Range<u64> = 1_500_000..4_500_000;
 
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl CommitDelays {
         let is_hit = |(step, one_in)| contains_txn_step(bytes, step) && random.u32(..one_in) == 0;
         let begins = is_due && DELAY_ONE_IN.into_iter().any(is_hit);
         if begins {
-            // Delay the reply direction only for a commit, because a late reply does not affect a `RUN` step.
+            // Delay replies only for commit requests, because a late reply to a transaction's `Step::Run` has no effect.
             let delays_reply = !contains_txn_step(bytes, Step::Run) && random.bool();
             let delayed_side = if delays_reply { Side::Caller } else { Side::Callee };
             let until = self.ends_at.min(now + Micros(random.u64(DELAY_MICROS)));
@@ -65,7 +66,7 @@ impl CommitDelays {
     }
 }
 
-/// Whether `bytes` contain `step`, other than as the first step of its transaction.
+/// Whether `bytes` contain a cross-group transaction's request of kind `step`, other than its first request.
 fn contains_txn_step(bytes: &[u8], step: Step) -> bool {
     [step.head(), step.grouped_head()].iter().any(|head| {
         let at = bytes.windows(head.len()).position(|it| it == head);

@@ -49,7 +49,7 @@ impl World {
 
     /// Whether every node is running and follows the newest map, and each group's replicas agree on the leader, suspect
     /// no data loss and have applied all entries.
-    pub fn is_steady(&self) -> bool {
+    pub fn has_converged(&self) -> bool {
         let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
         let map = self.map();
         let mut groups: VecMap<GroupId, (Option<NodeId>, Index)> = VecMap::new();
@@ -60,7 +60,7 @@ impl World {
                     return false;
                 }
                 for replica in core.reactor.replicas() {
-                    let is_idle = replica.leader.is_some() && replica.unapplied == 0;
+                    let is_idle = replica.leader.is_some() && replica.unapplied_entries == 0;
                     let seen = (replica.leader, replica.applied_index);
                     let first = *groups.entry(replica.group).or_insert(seen);
                     let is_settled = is_idle && replica.is_intact && first == seen;
@@ -73,11 +73,11 @@ impl World {
         let owned = |info: &GroupInfo| self.served_slots(info.id) == map.owned_slots(info.id);
         groups.keys().copied().eq(map.all_groups().map(|info| info.id))
             && map.groups.iter().all(owned)
-            && self.repairs.no_disk_is_lost()
+            && self.disk_repairs.no_disk_is_lost()
             && self.map_admin.is_done(map.epoch)
     }
 
-    /// Whether every member of every group follows the newest map and keeps up. Unlike [`Self::is_steady`], this can
+    /// Whether every member of every group follows the newest map and keeps up. Unlike [`Self::has_converged`], this can
     /// hold under load.
     pub(super) fn is_caught_up(&self) -> bool {
         self.map_admin.is_done(self.map().epoch) && self.lagging_member().is_none()
@@ -95,7 +95,8 @@ impl World {
         });
         replicas.find(|&(group, node, replica)| {
             !replica.is_some_and(|it| {
-                let newest = self.invariants.visible_index.get(&group).copied().unwrap_or_default();
+                let newest =
+                    self.invariants.client_visible_index.get(&group).copied().unwrap_or_default();
                 let keeps_up = it.applied_index.plus(LAG_ENTRIES_MAX) >= newest;
                 matches_map(&it, node, map) && it.is_intact && it.leader.is_some() && keeps_up
             })

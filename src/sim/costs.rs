@@ -5,12 +5,12 @@ use sunstar_base::{CoreId, GroupId, Micros, NodeId};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::process::Core;
 use super::world::World;
 
 /// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
-const SETTLE_TIME: Micros = Micros::from_secs(8);
+const TIME_TO_IDLE: Micros = Micros::from_secs(8);
 
 /// The messages and bytes that a node sent to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,9 +24,9 @@ pub struct Traffic {
 /// The traffic that a process has sent, by kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SentTraffic {
-    /// Handshakes, pings and pongs.
-    pub(super) peering: Traffic,
-    pub(super) batches: Traffic,
+    /// The traffic that maintains peer connections: handshakes, pings and pongs.
+    pub(super) link_control: Traffic,
+    pub(super) message_batches: Traffic,
 }
 
 /// The resources that one node uses.
@@ -49,16 +49,16 @@ pub struct NodeCosts {
 /// # Panics
 /// If the slot does not move, or a node does not learn every group's leader. The cluster needs at least eight nodes,
 /// and a group for each.
-pub fn measure_costs(seed: u64, spec: Spec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
+pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
     let (count, last) = (spec.cores.len() as u64, GroupId(spec.groups));
     let mut world = World::new(seed, spec);
-    world.run_for(SETTLE_TIME);
+    world.run_for(TIME_TO_IDLE);
     let master = world.invariants.leader_of(META).expect("the cluster has started");
     let nodes = [NodeId(count / 2), master];
     let mut costs = [NodeCosts::default(); 2];
 
     let seconds = 2;
-    let idle = world.count_sent(nodes, Micros::from_secs(seconds));
+    let idle = world.measure_sent_traffic(nodes, Micros::from_secs(seconds));
     let sockets = nodes.map(|id| world.nodes[&id].process.as_ref().expect("it runs").sockets.len());
 
     let slot =
@@ -66,11 +66,11 @@ pub fn measure_costs(seed: u64, spec: Spec, heap: &dyn Fn() -> usize) -> [NodeCo
     let slots = vec![(slot.number(), slot.number())];
     let operation = PlacementOperation::Move { slots, to: last };
     world.send_input(master, CoreId(0), Input::Placement { ticket: 0, operation });
-    let change = world.count_sent(nodes, SETTLE_TIME);
+    let change = world.measure_sent_traffic(nodes, TIME_TO_IDLE);
     assert!(world.served_slots(last).contains(slot), "{slot:?} has not moved");
 
     world.nodes.get_mut(&NodeId(count)).expect("the last one").kill(&mut world.env);
-    let crash = world.count_sent(nodes, Micros::from_secs(2));
+    let crash = world.measure_sent_traffic(nodes, Micros::from_secs(2));
     world.check_leaders_known();
 
     for (i, id) in nodes.iter().enumerate() {
@@ -78,9 +78,10 @@ pub fn measure_costs(seed: u64, spec: Spec, heap: &dyn Fn() -> usize) -> [NodeCo
         world.nodes.get_mut(id).expect("it was measured").process = None;
         costs[i] = NodeCosts {
             idle_sockets: sockets[i],
-            idle_messages: (idle[i].peering.messages + idle[i].batches.messages) / seconds,
-            traffic_per_move: change[i].batches,
-            traffic_per_crash: crash[i].batches,
+            idle_messages: (idle[i].link_control.messages + idle[i].message_batches.messages)
+                / seconds,
+            traffic_per_move: change[i].message_batches,
+            traffic_per_crash: crash[i].message_batches,
             heap_bytes: before - heap(),
         };
     }
@@ -94,7 +95,7 @@ impl Traffic {
     }
 }
 
-impl Spec {
+impl ClusterSpec {
     /// Disables the full mesh, and adds enough nodes that some share no group.
     pub(super) fn disable_full_mesh(&mut self) {
         let nodes = self.cores.len().max(7);
@@ -111,7 +112,7 @@ impl World {
         }
     }
 
-    fn count_sent(&mut self, nodes: [NodeId; 2], span: Micros) -> [SentTraffic; 2] {
+    fn measure_sent_traffic(&mut self, nodes: [NodeId; 2], span: Micros) -> [SentTraffic; 2] {
         let take = |world: &mut Self| {
             nodes.map(|id| {
                 let process = world.nodes.get_mut(&id).and_then(|node| node.process.as_mut());

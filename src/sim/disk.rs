@@ -38,8 +38,8 @@ use std::collections::VecDeque;
 use contents::{SECTOR_BYTES, aligned_chunks};
 pub use damage::{FilePosition, WriteFault};
 use map::MapWriter;
-use segments::Segments;
-use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
+use segments::SegmentFiles;
+use snapshots::{SnapshotQueue, SnapshotStep, SnapshotTask};
 pub use speed::DiskSpeed;
 pub use startup::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
@@ -61,10 +61,10 @@ pub struct Disk {
     /// The node-wide files: the superblock, the shard map and the known peers.
     root_dir: Volume,
     map_writer: MapWriter,
-    /// The cores' directories, by layout number. Empty before the first start, and has several entries only if a change
-    /// of the core count left some behind.
+    /// Each generation of the per-core directories. Empty before the first start, and has several entries only if a
+    /// change of the core count left some behind.
     dir_layouts: VecMap<u32, Vec<CoreFiles>>,
-    /// The number of the directory layout that the last start used.
+    /// The generation of the per-core directories that the node used at its last start.
     current_layout: u32,
     /// The operations in flight, ordered by completion time and then by start order.
     in_flight: VecMap<(Time, u64), (CoreId, Operation)>,
@@ -81,15 +81,15 @@ pub struct Disk {
 #[derive(Debug, Default)]
 pub(super) struct DiskContents {
     root_dir: Volume,
-    dir_layouts: VecMap<u32, Vec<CoreFiles>>,
+    files_by_layout: VecMap<u32, Vec<CoreFiles>>,
     current_layout: u32,
 }
 
 #[derive(Debug, Default)]
 struct CoreFiles {
     volume: Volume,
-    segments: Segments,
-    snapshots: Snapshots,
+    segments: SegmentFiles,
+    snapshots: SnapshotQueue,
     /// The marker file that records the log's durable end; open while a process runs.
     end_mark: Option<EndMark>,
     /// The faults to inject into the next log writes, in order.
@@ -127,7 +127,7 @@ pub enum DiskOutput {
     /// A read from the log has finished; see `Input::LogReadDone`.
     LogRead {
         /// The ID from the `LogRead` request.
-        read: u64,
+        read_id: u64,
         /// The data, or empty if the read failed.
         bytes: Vec<u8>,
     },
@@ -153,7 +153,7 @@ impl DiskOutput {
         let input = match self {
             Self::WriteFailed => return None,
             Self::LogWritten(write) => Input::LogWritten { write_id: *write },
-            Self::LogRead { read, bytes } => Input::LogReadDone { id: *read, bytes },
+            Self::LogRead { read_id, bytes } => Input::LogReadDone { id: *read_id, bytes },
             Self::SegmentReady(segment) => Input::SegmentReady { segment: *segment },
             Self::SegmentFailed(segment) => Input::SegmentFailed { segment: *segment },
             Self::SnapshotWritten(snapshot) => Input::SnapshotWritten { snapshot: *snapshot },
@@ -286,10 +286,10 @@ impl Disk {
     fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<DiskOutput> {
         match operation {
             Operation::Write(write, fault) => Some(self.complete_write(core, &write, fault)),
-            Operation::Read(LogRead { read_id: read, segment, offset, length }) => {
+            Operation::Read(LogRead { read_id, segment, offset, length }) => {
                 let range = offset..offset + length as u64;
                 let bytes = self.file_of(core, segment).read(range).unwrap_or_default();
-                Some(DiskOutput::LogRead { read, bytes })
+                Some(DiskOutput::LogRead { read_id, bytes })
             }
             Operation::WriteEndMark(write) => {
                 self.core_mut(core).write_end_mark(&write);
@@ -327,7 +327,7 @@ impl Disk {
         &mut self.cores_mut()[usize::from(core.0)]
     }
 
-    /// Returns each core's files in the current directory layout.
+    /// Returns each core's files, from the generation of per-core directories that is in use.
     fn cores(&self) -> &[CoreFiles] {
         self.dir_layouts.get(&self.current_layout).map(Vec::as_slice).unwrap_or_default()
     }
@@ -355,7 +355,7 @@ impl Disk {
                 _ => {}
             }
         }
-        self.close();
+        self.close_files();
     }
 
     /// Simulates a power loss. Log writes in flight are torn at sector level, and unsynced data may be lost.
@@ -363,7 +363,9 @@ impl Disk {
         let mut lost = PowerLossDamage::default();
         for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
             match operation {
-                Operation::Write(write, _) => lost.sectors += self.tear_write(core, &write),
+                Operation::Write(write, _) => {
+                    lost.reverted_sectors += self.tear_write(core, &write);
+                }
                 Operation::WriteMap(write) => self.interrupt_map_write(&write),
                 _ => {}
             }
@@ -373,9 +375,9 @@ impl Disk {
         for volume in volumes {
             let volume_damage = volume.lose_power(&mut self.random);
             lost.directory_changes += volume_damage.directory_changes;
-            lost.sectors += volume_damage.sectors;
+            lost.reverted_sectors += volume_damage.reverted_sectors;
         }
-        self.close();
+        self.close_files();
         lost
     }
 
@@ -391,7 +393,7 @@ impl Disk {
     pub(super) fn mount(&mut self, mut files: DiskContents) -> DiskContents {
         assert!(self.in_flight.is_empty(), "a process writes to it");
         std::mem::swap(&mut self.root_dir, &mut files.root_dir);
-        std::mem::swap(&mut self.dir_layouts, &mut files.dir_layouts);
+        std::mem::swap(&mut self.dir_layouts, &mut files.files_by_layout);
         std::mem::swap(&mut self.current_layout, &mut files.current_layout);
         files
     }
@@ -401,9 +403,10 @@ impl Disk {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
         let layouts = self.dir_layouts.iter();
-        let dir_layouts = layouts.map(|(&id, it)| (id, it.iter().map(copy).collect())).collect();
+        let files_by_layout =
+            layouts.map(|(&id, it)| (id, it.iter().map(copy).collect())).collect();
         let (root_dir, current_layout) = (self.root_dir.clone(), self.current_layout);
-        DiskContents { root_dir, dir_layouts, current_layout }
+        DiskContents { root_dir, files_by_layout, current_layout }
     }
 
     /// Stalls or resumes all disk operations.
@@ -446,7 +449,7 @@ impl Disk {
     }
 
     /// Closes the files that the process had open.
-    fn close(&mut self) {
+    fn close_files(&mut self) {
         self.map_writer = MapWriter::default();
         for core in self.cores_mut() {
             (core.segments, core.snapshots, core.end_mark) = Default::default();

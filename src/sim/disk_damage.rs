@@ -1,13 +1,13 @@
 //! Injects disk corruption and loss, and tracks each damaged node until the cluster has repaired it.
 //!
-//! Only nodes that the [`DamageTracker`] allows are damaged. They are then checked every half second. A node is repaired
+//! Only nodes that the [`DiskDamageTracker`] allows are damaged. They are then checked every half second. A node is repaired
 //! once it suspects no data loss, and would not after a restart. If it refuses to start, it gets a blank disk and is
 //! readmitted (`replacement`), as an operator would do.
 
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_placement::ShardMap;
 
-use super::atlas::{DamageTracker, DiskDamage, RepairProgress};
+use super::atlas::{DiskDamage, DiskDamageTracker, RepairProgress};
 use super::disk::{OpenError, WriteFault};
 use super::event::Event;
 use super::fault_mix::period;
@@ -26,10 +26,10 @@ const STALE_MAP_ONE_IN: u32 = 4;
 /// The nodes with damaged disks, and the state of their repair.
 #[derive(Debug)]
 pub(super) struct DiskRepairs {
-    pub(super) tracker: DamageTracker,
-    pub(super) replacements: ReportedMemberships,
+    pub(super) tracker: DiskDamageTracker,
+    pub(super) reported_members: ReportedMemberships,
     /// The state of unmounted volumes; set only in runs where the cluster readmits nodes by itself.
-    pub(super) volumes: Option<VolumeLoss>,
+    pub(super) volume_loss: Option<VolumeLoss>,
     /// Whether the next check is scheduled, as it is while any node is damaged.
     is_check_scheduled: bool,
     pub(super) random: fastrand::Rng,
@@ -37,11 +37,11 @@ pub(super) struct DiskRepairs {
 
 impl DiskRepairs {
     pub(super) fn new(random: fastrand::Rng) -> Self {
-        let (tracker, replacements) = Default::default();
-        Self { tracker, replacements, volumes: None, is_check_scheduled: false, random }
+        let (tracker, reported_members) = Default::default();
+        Self { tracker, reported_members, volume_loss: None, is_check_scheduled: false, random }
     }
 
-    /// Whether no node with a lost disk is waiting for readmission.
+    /// Whether every node that lost its disk has been readmitted to the cluster.
     pub(super) fn no_disk_is_lost(&self) -> bool {
         self.tracker.damaged_nodes().all(|(_, damage)| damage != DiskDamage::Lost)
     }
@@ -50,7 +50,7 @@ impl DiskRepairs {
 impl World {
     /// Damages a node's disk, if the cluster can tolerate that.
     pub(super) fn damage_disk(&mut self, fault: Fault, id: NodeId) {
-        if self.repairs.volumes.is_some() {
+        if self.disk_repairs.volume_loss.is_some() {
             return self.detach_volume(id);
         }
         if !self.may_damage(id) {
@@ -59,7 +59,7 @@ impl World {
         let Some(what) = self.apply_disk_damage(fault, id) else { return };
         self.fault_counts.increment(fault);
         self.env.trace.log(self.env.now, || format!("{id}: {fault}{what}"));
-        self.repairs.tracker.mark_damaged(id);
+        self.disk_repairs.tracker.mark_damaged(id);
         self.schedule_repair_check();
     }
 
@@ -102,7 +102,7 @@ impl World {
     /// Whether the other nodes could repair damage to this node's disk. A node that may have lost data, even one at its
     /// first start, cannot help.
     fn may_damage(&self, id: NodeId) -> bool {
-        let mut tracker = self.repairs.tracker.clone();
+        let mut tracker = self.disk_repairs.tracker.clone();
         if tracker.damage_of(id) == Some(DiskDamage::Lost) {
             return false;
         }
@@ -111,7 +111,8 @@ impl World {
                 tracker.mark_damaged(other);
             }
         }
-        tracker.may_damage(id, self.env.map.all_groups().map(|group| group.members.as_slice()))
+        tracker
+            .may_damage(id, self.env.newest_map.all_groups().map(|group| group.members.as_slice()))
     }
 
     /// Kills a node's process, and restarts it with a different number of cores.
@@ -134,15 +135,15 @@ impl World {
     /// previous initial map, like a founding node that reaches no peer in time.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         self.node_mut(id).disk.wipe();
-        let is_member =
-            self.nodes[&id].membership == Membership::Member && self.env.map.node(id).is_some();
-        if is_member && self.repairs.random.u32(..STALE_MAP_ONE_IN) > 0 {
-            let map = ShardMap::clone(&self.env.map);
+        let is_member = self.nodes[&id].membership == Membership::Member
+            && self.env.newest_map.node(id).is_some();
+        if is_member && self.disk_repairs.random.u32(..STALE_MAP_ONE_IN) > 0 {
+            let map = ShardMap::clone(&self.env.newest_map);
             self.env.trace.log(self.env.now, || format!("{id} is told the map of {}", map.epoch));
             self.node_mut(id).set_join_map(map);
         }
-        self.repairs.tracker.mark_lost(id);
-        self.repairs.replacements.clear();
+        self.disk_repairs.tracker.mark_lost(id);
+        self.disk_repairs.reported_members.clear();
         self.schedule_repair_check();
     }
 
@@ -155,35 +156,36 @@ impl World {
             // A crash or a full disk during startup loses no data, so retry the start.
             self.env.trace.log(self.env.now, || format!("{id} does not get far: {failure}"));
             let absence =
-                period(&mut self.repairs.random, (DISK_SWAP_TIME.0, Micros::from_millis(500)));
+                period(&mut self.disk_repairs.random, (DISK_SWAP_TIME.0, Micros::from_millis(500)));
             return self.restart_in(absence, id);
         }
-        let is_corrupted = self.repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
+        let is_corrupted = self.disk_repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
         assert!(is_corrupted, "{id} does not start, and its disk was not harmed: {failure}");
         self.env.trace.log(self.env.now, || format!("{id} cannot start: {failure}"));
         self.fault_counts.increment(Fault::StartRefused);
         self.lose_disk(id);
-        let absence = period(&mut self.repairs.random, DISK_SWAP_TIME);
+        let absence = period(&mut self.disk_repairs.random, DISK_SWAP_TIME);
         self.restart_in(absence, id);
     }
 
     pub(super) fn check_repairs(&mut self) {
-        self.repairs.is_check_scheduled = false;
+        self.disk_repairs.is_check_scheduled = false;
         self.collect_memberships();
-        let damaged: Vec<(NodeId, DiskDamage)> = self.repairs.tracker.damaged_nodes().collect();
+        let damaged: Vec<(NodeId, DiskDamage)> =
+            self.disk_repairs.tracker.damaged_nodes().collect();
         for (id, damage) in damaged {
-            let is_unattended = self.repairs.volumes.is_some();
+            let is_unattended = self.disk_repairs.volume_loss.is_some();
             let votes = damage == DiskDamage::Lost
                 && if is_unattended { self.has_node_recovered(id) } else { self.replace_disk(id) };
             let condition = self.repair_progress(id, votes);
-            let is_repaired = self.repairs.tracker.recheck(id, condition);
+            let is_repaired = self.disk_repairs.tracker.recheck(id, condition);
             if is_repaired {
                 self.node_mut(id).disk.repair_snapshots();
             }
             let now = if is_repaired { "is sound again" } else { "is still ill" };
             self.env.trace.log(self.env.now, || format!("{id} {now}: {damage:?}, {condition:?}"));
         }
-        if self.repairs.tracker.damaged_nodes().next().is_some() {
+        if self.disk_repairs.tracker.damaged_nodes().next().is_some() {
             self.schedule_repair_check();
         }
     }
@@ -192,13 +194,13 @@ impl World {
         let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let pending = node.disk.has_pending_damage();
-        let is_intact = node.is_intact(&env.map);
+        let is_intact = node.is_intact(&env.newest_map);
         let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, spec);
         RepairProgress { is_intact, would_restart_intact, is_voter }
     }
 
     fn schedule_repair_check(&mut self) {
-        if !std::mem::replace(&mut self.repairs.is_check_scheduled, true) {
+        if !std::mem::replace(&mut self.disk_repairs.is_check_scheduled, true) {
             self.env.schedule_in(REPAIR_CHECK_INTERVAL, Event::CheckRepairs);
         }
     }

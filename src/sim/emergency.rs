@@ -5,7 +5,7 @@ use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
 use sunstar_reactor::{
-    Effects, GroupOperation, Input, OfflineCore, Reactor, Survivor, VoterOverride,
+    Effects, GroupOperation, Input, OfflineCore, Reactor, SurvivingReplica, VoterOverride,
 };
 use sunstar_wire::client::encode_open_session;
 
@@ -30,14 +30,14 @@ impl World {
     /// guarantees still hold.
     pub(super) fn lose_quorum(&mut self) -> bool {
         let nodes = self.members();
-        let mut logs: VecMap<NodeId, Vec<Survivor>> = VecMap::new();
+        let mut logs: VecMap<NodeId, Vec<SurvivingReplica>> = VecMap::new();
         for &id in &nodes {
             self.kill(id);
             self.restart_in(CLUSTER_DOWNTIME, id);
-            let cores = self.open_offline(id);
+            let cores = self.open_disk_offline(id);
             logs.insert(id, cores.iter().flat_map(OfflineCore::survivors).collect());
         }
-        let could_win = |own: &Survivor| {
+        let could_win = |own: &SurvivingReplica| {
             let replicas = logs.values().flatten().filter(|it| it.group == own.group);
             let votes = replicas.filter(|it| {
                 it.term <= own.term
@@ -62,7 +62,7 @@ impl World {
 
     /// Re-adds voters after `recover-quorum`, as an operator would. Returns whether every node votes in every group.
     pub(super) fn restore_voters(&mut self) -> bool {
-        let (voters, map) = (self.members(), self.env.map.clone());
+        let (voters, map) = (self.members(), self.env.newest_map.clone());
         let replicas = self.reactors().flat_map(Reactor::replicas);
         let restored: Vec<GroupId> =
             replicas.filter(|it| it.is_voter && it.is_intact).map(|it| it.group).collect();
@@ -74,7 +74,7 @@ impl World {
         short.is_empty()
     }
 
-    /// Opens sessions that nobody will use or close. Returns whether the group's table is full.
+    /// Opens client sessions that are never used or closed. Returns whether the group's session table is full.
     pub(super) fn leak_sessions(&mut self, group: GroupId) -> bool {
         let Self { nodes, env, invariants, .. } = self;
         let Some(node) = invariants.leader_of(group).and_then(|id| nodes.get_mut(&id)) else {
@@ -99,7 +99,7 @@ impl World {
     /// Makes a stopped node the only voter of a group, durably.
     fn force_quorum(&mut self, id: NodeId, group: GroupId, forcing: &VoterOverride) {
         let core = ShardMap::home_core(group, self.nodes[&id].core_count());
-        let mut offline = self.open_offline(id).swap_remove(usize::from(core.0));
+        let mut offline = self.open_disk_offline(id).swap_remove(usize::from(core.0));
         offline.force_voters(group, forcing).expect("the survivor is a voter");
         let now = self.env.now;
         let disk = &mut self.node_mut(id).disk;
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    fn open_offline(&mut self, id: NodeId) -> Vec<OfflineCore> {
+    fn open_disk_offline(&mut self, id: NodeId) -> Vec<OfflineCore> {
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         node.open_offline(&self.env, &self.spec).expect("its disk was not harmed")
     }

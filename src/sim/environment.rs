@@ -24,14 +24,14 @@ pub(super) struct Environment {
     pub(super) commit_delays: CommitDelays,
     pub(super) trace: Trace,
     /// The newest shard map that any core has adopted.
-    pub(super) map: Rc<ShardMap>,
+    pub(super) newest_map: Rc<ShardMap>,
     /// The latency of a message between two cores of a process.
     pub(super) cross_core_delay: Micros,
     /// The generator for small delays and other minor choices.
     pub(super) random: fastrand::Rng,
     /// The newest cluster version that nodes advertise.
     pub(super) version_max: ClusterVersion,
-    /// The last time at which a gateway ran without ordering a pipeline's commands across slots.
+    /// The last time at which any gateway did not guarantee the order of pipelined commands on different slots.
     pub(super) pipelines_unordered_at: Time,
     /// The gateway settings, or `None` if the run has no Redis clients.
     pub(super) gateway_config: Option<GatewayConfig>,
@@ -47,7 +47,7 @@ impl Environment {
         network: Network,
         cross_core_delay: Micros,
         random: fastrand::Rng,
-        map: Rc<ShardMap>,
+        newest_map: Rc<ShardMap>,
     ) -> Self {
         Self {
             now: Time(0),
@@ -55,7 +55,7 @@ impl Environment {
             network,
             commit_delays: CommitDelays::default(),
             trace: Trace::default(),
-            map,
+            newest_map,
             cross_core_delay,
             random,
             version_max: ClusterVersion::NEWEST,
@@ -78,8 +78,8 @@ impl Environment {
 
     /// Records a map that a core has adopted, if it is the newest so far.
     pub(super) fn record_map(&mut self, map: Rc<ShardMap>) {
-        if map.epoch > self.map.epoch {
-            self.map = map;
+        if map.epoch > self.newest_map.epoch {
+            self.newest_map = map;
         }
     }
 
@@ -111,7 +111,7 @@ impl Environment {
         self.network.close(self.now, wire, side);
     }
 
-    pub(super) fn open(&mut self, from: NodeId, address: &str) -> WireId {
+    pub(super) fn open_connection(&mut self, from: NodeId, address: &str) -> WireId {
         let (to, port) = Port::resolve(address).unwrap_or_else(|| panic!("no address: {address}"));
         self.network.open(self.now, from, to, port)
     }
@@ -131,6 +131,6 @@ pub(super) fn socket_id(wire: WireId) -> ConnectionId {
 }
 
 /// Returns the simulated connection for a reactor's connection ID.
-pub(super) fn wire_of(token: ConnectionId) -> WireId {
+pub(super) fn to_wire_id(token: ConnectionId) -> WireId {
     WireId(token.0)
 }

@@ -33,7 +33,7 @@ pub(super) enum Event {
     CheckRepairs,
     /// The simulated operator retries pending shard map changes.
     PollMapAdmin,
-    /// The cluster may now upgrade from its first version.
+    /// Lets the simulated cluster upgrade from the cluster version at which it started.
     Upgrade,
 }
 
@@ -41,8 +41,8 @@ pub(super) enum Event {
 #[derive(Clone, Debug)]
 pub(super) enum FaultEnd {
     RestoreLinks(Vec<Route>),
-    /// Restores these links, and then cuts them again this many times.
-    Flap(Vec<Route>, u32),
+    /// Restores the listed flapping network links. The number is how many more times they will be cut.
+    FlapLinks(Vec<Route>, u32),
     ResumeProcess(NodeId, Pid),
     NormalNetwork,
     FreeDiskSpace(NodeId),

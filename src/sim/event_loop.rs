@@ -10,12 +10,12 @@ use sunstar_wire::client::is_local;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
-use super::environment::{Environment, wire_of};
+use super::environment::{Environment, to_wire_id};
 use super::event::Event;
 use super::inbox::InboxItem;
 use super::process::Process;
 
-/// The maximum base duration of an event-loop turn, in µs.
+/// The maximum random time that each simulated event-loop iteration takes on top of its CPU cost, in µs.
 const TURN_MICROS_MAX: u64 = 50;
 
 /// The delay before the simulated service manager restarts a process that exited by itself.
@@ -97,7 +97,7 @@ impl Process {
         self.core(core).peering.tick(io.now);
         self.pump_peering(core, io);
         self.tick_gateway(core, io);
-        let free_bytes = if io.disk.is_full() { 0 } else { self.free_bytes };
+        let free_bytes = if io.disk.is_full() { 0 } else { self.free_disk_bytes };
         self.core(core).reactor.record_free_space(free_bytes);
         io.disk.advance_end_mark(io.env.now, core, self.core(core).reactor.durable_log_end());
     }
@@ -134,14 +134,16 @@ impl Process {
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
         own.turn_count += 1;
-        let spent =
-            own.input_meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
+        let spent = own
+            .traffic_meter
+            .as_mut()
+            .map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
         own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_MICROS_MAX));
         if effects.log_unreadable.is_some() {
             io.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
             return TurnOutcome::Crashed;
         }
-        // Adopt the new map first, because the other effects may address nodes that it adds.
+        // Adopt the new shard map first, because the reactor's other outputs may be addressed to nodes that the map adds.
         if let Some(map) = effects.map_adopted.take() {
             io.env.trace.log(io.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
             // The map must already be stored: a node that restarted with an older map could undo its own actions.
@@ -158,7 +160,7 @@ impl Process {
             self.pump_peering(core, io);
         }
         if let Some((_, freshness)) = effects.user_table.take() {
-            self.core(core).set_users_freshness(freshness);
+            self.core(core).set_acl_freshness(freshness);
         }
         self.mark_busy();
         for effect in order_effects(effects, &mut io.env.random) {
@@ -184,7 +186,7 @@ impl Process {
                 }
             },
             Effect::Reply(Reply { connection, bytes }) => {
-                self.send_bytes(io.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, to_wire_id(connection), &bytes);
             }
             Effect::LocalReplies(LocalReplies { connection, replies }) => {
                 self.core(core).transport().local_replies(connection, replies, io.now);
@@ -195,7 +197,7 @@ impl Process {
             Effect::PubSub(message) => self.pass_to_gateway(core, message, io.now),
             Effect::Close(CloseConnection { connection, reason }) => {
                 assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
-                self.close(core, io, wire_of(connection));
+                self.close(core, io, to_wire_id(connection));
             }
             Effect::AdminResponse(answer) => io.admin_responses.push(answer),
             Effect::WriteMap(write) => io.disk.write_map(true_now, write),
@@ -216,8 +218,8 @@ impl Process {
     }
 }
 
-/// Lists the effects, usually in the order in which `io` performs them. The kinds are sometimes shuffled, because no
-/// order between them is guaranteed.
+/// Lists a reactor's requested I/O actions, usually in the order in which `io` performs them. The kinds of action are
+/// sometimes shuffled, because no order between them is guaranteed.
 fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     // Keep replies and closes in one list, so that a connection is closed only after its replies are sent.
     let replies = effects.replies.into_iter().map(Effect::Reply);
@@ -229,7 +231,10 @@ fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
         effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
         effects.log_reads.into_iter().map(Effect::Read).collect(),
         effects.core_sends.into_iter().map(Effect::SendToCore).collect(),
-        replies.chain(changes).chain(effects.closes.into_iter().map(Effect::Close)).collect(),
+        replies
+            .chain(changes)
+            .chain(effects.connections_to_close.into_iter().map(Effect::Close))
+            .collect(),
         effects.prepare_segments.into_iter().map(|it| Effect::CreateSegment(it.segment)).collect(),
         effects.urgent_segment.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),

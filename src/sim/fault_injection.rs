@@ -100,7 +100,7 @@ impl World {
         self.resume(id, None);
         let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
-        if spec.lease.is_none() {
+        if spec.read_lease.is_none() {
             node.clock.set_rate(env.now, ACCURATE_RATE);
         }
         if node.process.as_ref().is_none_or(Process::will_exit) {
@@ -112,9 +112,9 @@ impl World {
     /// How often each fault happened so far.
     pub fn fault_totals(&self) -> FaultCounts {
         let mut counts = self.fault_counts.clone();
-        let PacketFaults { resent, lost, duplicated, reordered, stalled } =
+        let PacketFaults { retransmitted, lost, duplicated, reordered, stalled } =
             self.env.network.packet_faults;
-        counts.add(Fault::PacketResent, resent);
+        counts.add(Fault::PacketResent, retransmitted);
         counts.add(Fault::BatchLost, lost);
         counts.add(Fault::BatchDoubled, duplicated);
         counts.add(Fault::BatchOvertaken, reordered);
@@ -134,7 +134,7 @@ impl World {
         let Self { nodes, env, fault_counts, .. } = self;
         let lost = nodes.get_mut(&id).expect("a node of the cluster").lose_power(env);
         env.trace.log(env.now, || format!("{id} loses its power: {lost:?}"));
-        fault_counts.add(Fault::SectorTorn, lost.sectors as u64);
+        fault_counts.add(Fault::SectorTorn, lost.reverted_sectors as u64);
         fault_counts.add(Fault::NameLost, lost.directory_changes as u64);
         self.on_process_death(id, Fault::PowerLoss);
     }
@@ -230,7 +230,7 @@ impl World {
                     self.env.network.restore_route(now, route);
                 }
             }
-            FaultEnd::Flap(routes, left) => self.flap_links(routes, left),
+            FaultEnd::FlapLinks(routes, left) => self.flap_links(routes, left),
             FaultEnd::ResumeProcess(id, pid) => self.resume(id, Some(pid)),
             FaultEnd::NormalNetwork => self.env.network.conditions = self.spec.network,
             FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
@@ -344,7 +344,7 @@ impl World {
 
     fn inject_clock_fault(&mut self, fault: Fault, id: NodeId) {
         let runs = self.node_mut(id).process.is_some();
-        let leases = self.spec.lease.is_some();
+        let leases = self.spec.read_lease.is_some();
         let random = self.fault_mix.rng_for(fault);
         match fault {
             Fault::ClockRate if leases && runs => {}

@@ -8,13 +8,13 @@
 
 use sunstar_base::Micros;
 
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::faults::Fault;
 
 #[derive(Debug)]
 pub(super) struct FaultMix {
     /// The settings of each kind, indexed by `Fault as usize`.
-    kinds: Vec<FaultSource>,
+    sources_by_kind: Vec<FaultSource>,
     pub(super) is_active: bool,
 }
 
@@ -91,25 +91,26 @@ const EXCLUSIVE_FAULT_SETS: &[&[Fault]] = &[
 
 impl FaultMix {
     /// Randomly selects a run's kinds of faults and their rates.
-    pub(super) fn new(spec: &Spec, mut random: fastrand::Rng) -> Self {
+    pub(super) fn new(spec: &ClusterSpec, mut random: fastrand::Rng) -> Self {
         let disabled = |_| FaultSource { interval: None, random: random.fork() };
-        let mut kinds: Vec<FaultSource> = Fault::ALL.iter().map(disabled).collect();
+        let mut sources_by_kind: Vec<FaultSource> = Fault::ALL.iter().map(disabled).collect();
         for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();
             // Leases assume steady clocks, so a running process's clock must not jump.
-            let spared = spec.lease.is_some() && fault == Fault::ClockJump;
+            let spared = spec.read_lease.is_some() && fault == Fault::ClockJump;
             if chosen && !spared {
-                kinds[fault as usize].interval = Some(Micros(every.0 * rarely));
+                sources_by_kind[fault as usize].interval = Some(Micros(every.0 * rarely));
             }
         }
-        let mut mix = Self { kinds, is_active: false };
+        let mut mix = Self { sources_by_kind, is_active: false };
         if random.u32(0..MAP_CHANGES_ONE_IN) > 0 {
             for &fault in MAP_CHANGE_FAULTS {
                 mix.disable(fault);
             }
         }
-        // Disk damage is limited by the members in the map, so it must not be combined with membership changes.
+        // The amount of survivable disk damage is computed from the shard map's group members, so damage must not be
+        // combined with membership changes.
         let mine = EXCLUSIVE_FAULT_SETS[random.usize(0..EXCLUSIVE_FAULT_SETS.len())];
         for &fault in EXCLUSIVE_FAULT_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
             mix.disable(fault);
@@ -118,26 +119,26 @@ impl FaultMix {
     }
 
     pub(super) fn disable(&mut self, fault: Fault) {
-        self.kinds[fault as usize].interval = None;
+        self.sources_by_kind[fault as usize].interval = None;
     }
 
     pub(super) fn is_enabled(&self, fault: Fault) -> bool {
-        self.kinds[fault as usize].interval.is_some()
+        self.sources_by_kind[fault as usize].interval.is_some()
     }
 
     pub(super) fn enable(&mut self, fault: Fault, every: Micros) {
-        self.kinds[fault as usize].interval = Some(every);
+        self.sources_by_kind[fault as usize].interval = Some(every);
     }
 
     /// How long until the next fault of this kind, if there is one.
     pub(super) fn next_delay(&mut self, fault: Fault) -> Option<Micros> {
-        let FaultSource { interval, random } = &mut self.kinds[fault as usize];
+        let FaultSource { interval, random } = &mut self.sources_by_kind[fault as usize];
         let interval = interval.filter(|_| self.is_active)?;
         Some(Micros(random.u64(1..=2 * interval.0)))
     }
 
     pub(super) fn rng_for(&mut self, fault: Fault) -> &mut fastrand::Rng {
-        &mut self.kinds[fault as usize].random
+        &mut self.sources_by_kind[fault as usize].random
     }
 }
 

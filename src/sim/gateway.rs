@@ -9,24 +9,25 @@ use sunstar_base::{CoreId, Freshness, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, ReactorConfig};
 use sunstar_resp::{
-    Gateway, NodeStats, NodeView, Output, Settings, Transport, TransportOutput, View,
+    Gateway, NodeStats, NodeView, Output, Settings, TopologyView, Transport, TransportOutput,
 };
 use sunstar_wire::pubsub::ToGateway;
 
-use super::environment::wire_of;
+use super::environment::to_wire_id;
 use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::packet::Port;
 use super::process::{Core, Process};
-use super::sockets::Role;
+use super::sockets::SocketRole;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.
 pub(super) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
-/// The size above which requests are split, in runs with small chunks. Scripts often exceed it; blocking waits never do.
-const UNCHUNKED_BYTES_MAX: usize = 200;
+/// The request size above which a gateway sends chunks, in runs that test chunking. Scripts often exceed it; blocking
+/// waits never do.
+const CHUNKING_THRESHOLD: usize = 200;
 const CHUNK_BYTES_MIN: usize = 64;
 
 /// The gateway settings shared by all nodes of a run.
@@ -66,9 +67,9 @@ impl GatewayConfig {
             secure_random: |bytes| bytes.fill(0),
         };
         let (leaders, nodes, stats) = Default::default();
-        let view = View { cluster, node, map, leaders, nodes, stats };
+        let view = TopologyView { cluster, node, map, leaders, nodes, stats };
         let mut gateway = Gateway::new(settings, view);
-        gateway.commit_cross_group();
+        gateway.enable_cross_group_txns();
         Transport::new(gateway)
     }
 }
@@ -90,10 +91,10 @@ impl Process {
             io.env.pipelines_unordered_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
-            let version = reactor.cluster_version().max(reactor.imminent_version(now));
-            transport.gateway.set_version(version);
+            let version = reactor.cluster_version().max(reactor.expected_cluster_version(now));
+            transport.gateway.set_cluster_version(version);
             match reactor.supports_atomic_commit(now) {
-                Some(true) => transport.gateway.commit_cross_group(),
+                Some(true) => transport.gateway.enable_cross_group_txns(),
                 Some(false) => transport.gateway.split_cross_group(),
                 None => {}
             }
@@ -114,7 +115,7 @@ impl Process {
                     self.core(core).step(now, Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, address) => {
-                    let wire = self.dial(io.env, core, &address, Role::Forward(connection));
+                    let wire = self.dial(io.env, core, &address, SocketRole::Forward(connection));
                     self.core(core).transport().finish_dial(connection, Some(wire), now);
                 }
                 TransportOutput::Forward(wire, bytes) => {
@@ -132,15 +133,15 @@ impl Process {
     fn perform_gateway_output(&mut self, core: CoreId, io: &mut IoContext<'_>, output: Output) {
         match output {
             Output::Send { connection, bytes } => {
-                self.send_bytes(io.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, to_wire_id(connection), &bytes);
             }
             Output::SendAndConfirm { connection, bytes } => {
-                self.send_bytes(io.env, wire_of(connection), &bytes);
+                self.send_bytes(io.env, to_wire_id(connection), &bytes);
                 self.core(core).transport().gateway.on_reply_written(connection);
             }
             // Close immediately: a simulated socket accepts all writes at once, so no output is left to flush.
             Output::Close { connection } | Output::Disconnect { connection, .. } => {
-                self.close(core, io, wire_of(connection));
+                self.close(core, io, to_wire_id(connection));
             }
             Output::ToCore { core: to, message } => {
                 let item = InboxItem::Gateway(core, Box::new(message));
@@ -178,7 +179,7 @@ impl Process {
             gateway.begin_shutdown();
         }
         if io.env.uses_small_chunks {
-            gateway.set_chunk_limits(UNCHUNKED_BYTES_MAX, CHUNK_BYTES_MIN);
+            gateway.set_chunk_limits(CHUNKING_THRESHOLD, CHUNK_BYTES_MIN);
         }
         gateway.set_wall_offset(io.wall_offset);
         let unfinished = own.reactor.open_txns();
@@ -195,16 +196,17 @@ impl Core {
         self.transport.as_mut().expect("this run has Redis clients")
     }
 
-    /// Passes the user table's freshness to the gateway. A stale table blocks commands, which must not hurt availability.
-    pub(super) fn set_users_freshness(&mut self, freshness: Freshness) {
+    /// Tells the gateway whether its ACL user table is current. A stale table blocks commands, and the simulation
+    /// checks that this does not hurt availability.
+    pub(super) fn set_acl_freshness(&mut self, freshness: Freshness) {
         if let Some(transport) = &mut self.transport {
             transport.gateway.set_acl(&Rc::new(Acl::new(LoginPolicy::default(), freshness).into()));
         }
     }
 
-    /// Returns the gateway's new cluster view if it has changed. Building one at every tick would be too slow.
-    fn updated_cluster_view(&mut self) -> Option<View> {
-        let was_idle = self.view_checked_turn.replace(self.turn_count) == Some(self.turn_count)
+    /// Returns the gateway's new routing information if it has changed. Rebuilding it at every tick is too slow.
+    fn updated_cluster_view(&mut self) -> Option<TopologyView> {
+        let was_idle = self.routing_checked_turn.replace(self.turn_count) == Some(self.turn_count)
             && !self.has_input;
         let old = self.transport.as_ref()?.gateway.view();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
@@ -226,6 +228,6 @@ impl Core {
             let (resp_address, is_up, since) = (peer.resp_address.clone(), peer.up, peer.up_at);
             nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, since });
         }
-        Some(View { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
+        Some(TopologyView { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
     }
 }

@@ -9,13 +9,13 @@ use super::inbox::InboxItem;
 use super::world::World;
 
 /// The request ID bit that marks admin requests whose responses are ignored.
-const REQUEST_ID_TAG: u64 = 1 << 62;
+const IGNORED_REQUEST_BIT: u64 = 1 << 62;
 
 impl World {
     /// Sends the node `recipient` a leader transfer or membership change for a random group.
     pub(super) fn change_random_group(&mut self, fault: Fault, recipient: NodeId) {
         let meta = fault == Fault::Transfer;
-        let groups = self.env.map.all_groups().map(|group| group.id);
+        let groups = self.env.newest_map.all_groups().map(|group| group.id);
         let groups: Vec<GroupId> = groups.filter(|&group| meta || group != META).collect();
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let moving = self.invariants.migrating_groups();
@@ -30,11 +30,11 @@ impl World {
         };
         let Self { nodes, env, .. } = self;
         let host = nodes.get_mut(&recipient).expect("a node of the cluster");
-        host.replies.retain(|answer| answer.ticket & REQUEST_ID_TAG == 0);
+        host.replies.retain(|answer| answer.ticket & IGNORED_REQUEST_BIT == 0);
         let Some(process) = &mut host.process else { return };
         env.trace.log(env.now, || format!("{recipient} is asked for {group}: {operation:?}"));
         let core = ShardMap::home_core(group, process.core_count());
-        let input = Input::AdminGroup { ticket: REQUEST_ID_TAG, group, operation };
+        let input = Input::AdminGroup { ticket: IGNORED_REQUEST_BIT, group, operation };
         process.push_input(env, core, InboxItem::Input(input));
         self.fault_counts.increment(fault);
     }

@@ -56,21 +56,27 @@ impl BandwidthLimit {
 
 /// Counts the messages that a core receives, and the CPU time that they cost.
 #[derive(Debug)]
-pub(super) struct InputMeter {
+pub(super) struct TrafficMeter {
     hardware: Hardware,
     /// The number of messages from other nodes, counting each message in a batch.
-    pub(super) messages: u64,
+    pub(super) received_messages: u64,
     /// The bytes received from other nodes.
-    pub(super) bytes: u64,
+    pub(super) received_bytes: u64,
     /// The data snapshots of which a chunk has arrived, by group, sender and transfer ID.
-    pub(super) snapshots: VecSet<(GroupId, NodeId, u64)>,
+    pub(super) snapshot_transfers: VecSet<(GroupId, NodeId, u64)>,
     /// The CPU time of the current event-loop turn so far.
     pub(super) turn_cpu_time: Micros,
 }
 
-impl InputMeter {
+impl TrafficMeter {
     pub(super) fn new(hardware: Hardware) -> Self {
-        Self { hardware, messages: 0, bytes: 0, snapshots: VecSet::new(), turn_cpu_time: Micros(0) }
+        Self {
+            hardware,
+            received_messages: 0,
+            received_bytes: 0,
+            snapshot_transfers: VecSet::new(),
+            turn_cpu_time: Micros(0),
+        }
     }
 
     pub(super) fn record(&mut self, input: &Input<'_>) {
@@ -92,11 +98,11 @@ impl InputMeter {
             if let PeerBody::SnapshotChunk { transfer, .. } = message.body
                 && message.group != META
             {
-                self.snapshots.insert((message.group, from, transfer));
+                self.snapshot_transfers.insert((message.group, from, transfer));
             }
         }
-        self.messages += batch.len() as u64;
-        self.bytes += bytes.len() as u64;
+        self.received_messages += batch.len() as u64;
+        self.received_bytes += bytes.len() as u64;
         batch.len() as u64
     }
 }

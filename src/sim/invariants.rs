@@ -25,8 +25,8 @@ pub(super) struct Invariants {
     replica_progress: VecMap<(NodeId, GroupId), ReplicaProgress>,
     pub(super) slot_owners: SlotOwners,
     /// Each group's last entry whose results clients may have seen. A partly applied entry can already have replied.
-    pub(super) visible_index: VecMap<GroupId, Index>,
-    /// The groups with migrating slots, by their leader.
+    pub(super) client_visible_index: VecMap<GroupId, Index>,
+    /// For each node, the groups that it leads and that are migrating slots.
     migrations: VecMap<NodeId, VecSet<GroupId>>,
 }
 
@@ -43,7 +43,7 @@ impl Invariants {
     ///
     /// # Panics
     /// If a replica contradicts another replica or its own earlier state.
-    pub(super) fn observe(&mut self, env: &mut Environment, node: &Node, core: CoreId) {
+    pub(super) fn check_core_replicas(&mut self, env: &mut Environment, node: &Node, core: CoreId) {
         let Some(process) = &node.process else { return };
         let Some(core) = process.cores().nth(usize::from(core.0)) else { return };
         for replica in core.reactor.replicas() {
@@ -52,8 +52,9 @@ impl Invariants {
                 let served = served.expect("a group of this core");
                 self.slot_owners.observe(env.now, replica.group, replica.applied_index, served);
             }
-            let begun = self.visible_index.entry(replica.group).or_default();
-            *begun = (*begun).max(Index(replica.applied_index.0 + replica.unapplied.min(1)));
+            let begun = self.client_visible_index.entry(replica.group).or_default();
+            *begun =
+                (*begun).max(Index(replica.applied_index.0 + replica.unapplied_entries.min(1)));
             self.track_migration(node.id, &replica);
         }
     }

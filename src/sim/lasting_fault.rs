@@ -4,7 +4,7 @@
 //! Here slots move constantly, and the fault starts while some are frozen. During the fault:
 //!
 //! - no slot is unserved for five seconds, unless a group involved has lost its majority;
-//! - writes succeed in every slot whose holder has a majority and free space, and TTLs are accurate (`Probe`);
+//! - writes succeed in every slot whose holder has a majority and free space, and TTLs are accurate (`GuaranteeProbe`);
 //! - once the map stops changing, every slot reaches its owner, unless the fault affects its holder or owner.
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ const PROCESS_DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from
 const CLOCK_ERROR_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3 * 86_400));
 
 /// The number of moves of all even-numbered slots needed to overflow the shard master's history.
-const SCATTERED_MOVES: u32 = 6;
+const MOVES_TO_FILL_HISTORY: u32 = 6;
 
 /// The kind of fault that persists throughout a lasting-fault run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub enum LastingFault {
     Memory,
     /// The disks of a migration's destination group are full.
     Disk,
-    /// A group is cut off for hundreds of epochs, in a cluster of up to 20 nodes and 60 groups.
+    /// A group is partitioned off for hundreds of shard map changes, in a cluster of up to 20 nodes and 60 groups.
     Laggard,
     /// Wall clocks are set wrong and later corrected, while processes pause and restart.
     Clocks,
@@ -59,8 +59,8 @@ pub enum LastingFault {
 }
 
 impl LastingFault {
-    /// Resolves `Any` to a kind by `seed`. `Laggard` runs take twenty times as long, so they are the rarest.
-    pub(super) fn resolve_any(self, seed: u64) -> Self {
+    /// Replaces `Any` with a fault kind picked by `seed`. `Laggard` is rarest, since its runs take 20 times as long.
+    pub(super) fn concrete_kind(self, seed: u64) -> Self {
         match (self, seed % 4) {
             (Self::Any, _) if seed % 51 == 4 => Self::Laggard,
             (Self::Any, _) if seed % 51 == 21 => Self::Sessions,
@@ -75,7 +75,7 @@ impl LastingFault {
     }
 }
 
-/// Keeps slots moving, and injects the lasting fault.
+/// Injects one long-lasting fault into a simulation while it keeps migrating slots.
 #[derive(Debug)]
 pub(super) struct LastingFaultInjector {
     kind: LastingFault,
@@ -85,7 +85,7 @@ pub(super) struct LastingFaultInjector {
     ends_at: Time,
     /// The time of the next slot move, and the slots of the previous one.
     next_move_at: Time,
-    last_moved: Vec<(u16, u16)>,
+    last_moved_slots: Vec<(u16, u16)>,
     /// The earliest time of the next fault, or `None` if no more follow.
     next_fault_at: Option<Time>,
     /// How many more times the injector will move all even-numbered slots.
@@ -129,7 +129,7 @@ impl LastingFaultInjector {
             used_slots,
             ends_at,
             next_move_at,
-            last_moved: Vec::new(),
+            last_moved_slots: Vec::new(),
             next_fault_at,
             scattered_moves_left: 0,
             clock_offset: 0,
@@ -159,21 +159,23 @@ impl LastingFaultInjector {
 
     fn move_slots(&mut self, world: &mut World) {
         let groups: Vec<GroupId> = world.map().groups.iter().map(|info| info.id).collect();
-        // Scatter slots only near the end, because every later shard map is large.
+        // Move every second slot only near the end of the run, because that makes all later shard maps large.
         if self.scattered_moves_left > 0 && world.now() + Micros::from_secs(2) > self.ends_at {
             return self.scatter_slots(world, &groups);
         }
-        if self.last_moved.is_empty() || self.random.u32(..3) > 0 {
+        if self.last_moved_slots.is_empty() || self.random.u32(..3) > 0 {
             let mut around = |_| {
                 let first = self.used_slots[self.random.usize(..self.used_slots.len())].number();
                 let more = if self.random.u32(..4) == 0 { self.random.u16(..60) } else { 0 };
                 (first, (first + more).min(SLOT_COUNT - 1))
             };
-            self.last_moved = (0..3).map(&mut around).collect();
+            self.last_moved_slots = (0..3).map(&mut around).collect();
         }
         let to = groups[self.random.usize(..groups.len())];
-        world
-            .edit_map(Fault::Move, PlacementOperation::Move { slots: self.last_moved.clone(), to });
+        world.edit_map(
+            Fault::Move,
+            PlacementOperation::Move { slots: self.last_moved_slots.clone(), to },
+        );
     }
 
     /// Gives every second slot to another group.
@@ -198,7 +200,7 @@ impl LastingFaultInjector {
         let Some((slot, source, _)) = world.invariants.slot_owners.unserved_slots().next() else {
             return;
         };
-        let map = world.env.map.clone();
+        let map = world.env.newest_map.clone();
         let members = |group| map.group(group).map(|info| info.members.clone()).unwrap_or_default();
         let destination = map.group_of(slot);
         match self.kind {
@@ -240,7 +242,7 @@ impl LastingFaultInjector {
                 if self.kind == LastingFault::Loss {
                     world.destroy_isolated_nodes();
                 } else if self.random.bool() {
-                    self.scattered_moves_left = SCATTERED_MOVES;
+                    self.scattered_moves_left = MOVES_TO_FILL_HISTORY;
                 }
             }
         }
@@ -262,7 +264,7 @@ impl LastingFaultInjector {
             world.set_wall_clock(node, self.clock_offset);
         }
         match what {
-            // A group created now gets a different log time than the existing groups.
+            // Add a group, because its log timestamps will differ from those of the groups that existed before.
             0 if world.map().groups.len() < 4 => {
                 world.edit_map(Fault::Join, PlacementOperation::Join { groups: 1, lanes: 1 });
             }
@@ -273,7 +275,7 @@ impl LastingFaultInjector {
                 world.set_wall_clock(node, self.clock_offset + wrong);
                 world.restart_in(downtime, node);
             }
-            // Only set the clock ahead: log time uses the lower of two clocks, so a slow one could hide a full outage.
+            // Only set the clock ahead: log timestamps use the lower of two clocks, so a slow one could hide the downtime.
             4 => {
                 for &node in &nodes {
                     world.kill(node);
@@ -313,7 +315,7 @@ impl World {
     /// Whether writes to `slot` must succeed despite the lasting fault.
     pub(super) fn must_serve(&self, slot: Slot) -> bool {
         let holder = self.invariants.slot_owners.serving_group(slot);
-        // The slot's owner must be reachable too, because it redirects clients to the current holder.
+        // The slot's owner in the shard map must be reachable too: it redirects clients to the group serving the slot.
         holder.is_some_and(|it| !self.is_group_affected(it))
             && !self.is_group_isolated(self.map().group_of(slot))
     }
@@ -353,7 +355,7 @@ impl World {
             others.flat_map(|other| nodes.iter().flat_map(move |&it| [(it, other), (other, it)]));
         self.cut_links(Fault::Partition, &routes.collect::<Vec<Route>>());
         self.fault_targets.isolated_nodes.extend(nodes);
-        let map = self.env.map.clone();
+        let map = self.env.newest_map.clone();
         let was_theirs = |slot: &Slot| {
             let owners =
                 std::iter::successors(Some(map.group_of(*slot)), |&it| map.owner_before(*slot, it));

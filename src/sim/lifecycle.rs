@@ -26,11 +26,11 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_peering::InitialState;
 
 use self::clients::Clients;
-use crate::cluster_spec::Spec;
+use crate::cluster_spec::ClusterSpec;
 use crate::gateway::GatewayConfig;
 use crate::node::{Membership, UnmountedDisk};
 use crate::run::{RunMonitor, RunUpdate};
-use crate::run_report::{Failure, Limits, Report};
+use crate::run_report::{Failure, Report, RunOptions};
 use crate::world::World;
 
 const HOST_COUNT: usize = 12;
@@ -46,7 +46,7 @@ const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 /// The longest that the operator waits for anything.
 const OPERATOR_TIMEOUT: Micros = Micros::from_secs(60);
 
-/// The timer ID that ends each round. Clients use the other IDs.
+/// The ID of the timer that wakes the simulation's main loop. Clients use the other IDs.
 const ROUND_TIMER: u64 = 0;
 
 /// A machine, identified by the number in its addresses.
@@ -66,7 +66,7 @@ struct NodeInstance {
 struct Cluster {
     identity: ClusterId,
     /// The nodes of `--initial-nodes`.
-    first_nodes: Vec<NodeInstance>,
+    initial_nodes: Vec<NodeInstance>,
     /// The members' `--initial-cluster-state`.
     initial_state: InitialState,
     /// The current members; empty once the cluster is abandoned.
@@ -84,33 +84,33 @@ struct LifecycleRun<'a, 'b> {
     node_by_host: VecMap<Host, NodeInstance>,
     /// Former members that are switched off, with their disks.
     retired_nodes: Vec<(NodeInstance, UnmountedDisk)>,
-    /// Earlier copies of the members' present disks.
+    /// Old snapshots of the disks that members still use, for simulating a rollback of a disk.
     disk_copies: Vec<(NodeInstance, UnmountedDisk)>,
     /// A scheduled crash and restart of a member, which interrupts an operator's procedure.
     pending_crash: Option<(Time, NodeInstance)>,
     next_report_at: Time,
     clients: Clients,
     last_request_id: u64,
-    /// The names of the events so far, in order, each with its cluster.
-    events: Vec<(usize, &'static str)>,
+    /// The scenario events simulated so far, in order, as (cluster index, event name).
+    scenario_log: Vec<(usize, &'static str)>,
 }
 
 /// Runs the lifecycle simulation of `seed`, without the scenarios that `limits` excludes.
-pub(super) fn run_lifecycle(seed: u64, limits: &Limits, watch: &mut RunMonitor<'_>) -> Report {
+pub(super) fn run_lifecycle(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report {
     let mut run = LifecycleRun::new(seed, watch);
     let failure = run.run_scenarios(limits).err();
     let mut faults = BTreeMap::new();
-    for &(_, event) in &run.events {
+    for &(_, event) in &run.scenario_log {
         *faults.entry(event.to_owned()).or_default() += 1;
     }
-    let Spec { groups, gathers_slots, lanes, .. } = run.world.spec;
-    let founders: Vec<usize> = run.clusters.iter().map(|it| it.first_nodes.len()).collect();
+    let ClusterSpec { groups, concentrates_slots: gathers_slots, lanes, .. } = run.world.spec;
+    let founders: Vec<usize> = run.clusters.iter().map(|it| it.initial_nodes.len()).collect();
     let simulated = Micros(run.world.now().0);
     Report {
         seed,
         shape: format!(
             "{founders:?} founders, {groups} groups, {lanes} lanes, gathered: {gathers_slots}; {:?}",
-            run.events
+            run.scenario_log
         ),
         simulated,
         stormy: simulated,
@@ -125,12 +125,12 @@ pub(super) fn run_lifecycle(seed: u64, limits: &Limits, watch: &mut RunMonitor<'
 impl<'a, 'b> LifecycleRun<'a, 'b> {
     fn new(seed: u64, monitor: &'a mut RunMonitor<'b>) -> Self {
         let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
-        let gathers_slots = random.bool();
+        let concentrates_slots = random.bool();
         let cores = (0..HOST_COUNT).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect();
         let lanes = 1 + u16::from(random.u8(..6) == 0);
-        let groups = if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) };
-        let small = Spec::small(HOST_COUNT, groups);
-        let spec = Spec { cores, gathers_slots, is_supervised: true, lanes, ..small };
+        let groups = if concentrates_slots { random.u32(3..=6) } else { random.u32(1..=3) };
+        let small = ClusterSpec::small(HOST_COUNT, groups);
+        let spec = ClusterSpec { cores, concentrates_slots, has_auto_repair: true, lanes, ..small };
         let mut world = World::new(seed, spec);
         world.env.gateway_config =
             Some(GatewayConfig { forwards_commands: true, timeout: Micros::from_secs(2) });
@@ -150,11 +150,11 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
             pending_crash: None,
             next_report_at: Time(0),
             last_request_id: 0,
-            events: Vec::new(),
+            scenario_log: Vec::new(),
         }
     }
 
-    fn run_scenarios(&mut self, limits: &Limits) -> Result<(), Failure> {
+    fn run_scenarios(&mut self, limits: &RunOptions) -> Result<(), Failure> {
         for sizes in [[1, 3, 4, 5], [1, 1, 3, 4]] {
             let mut hosts = self.free_hosts();
             hosts.truncate(sizes[self.random.usize(..sizes.len())]);
@@ -181,7 +181,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
 
     fn record_event(&mut self, cluster: usize, event: &'static str) {
         self.world.env.trace.log(self.world.env.now, || format!("cluster {cluster}: {event}"));
-        self.events.push((cluster, event));
+        self.scenario_log.push((cluster, event));
     }
 
     fn wait(&mut self, millis: u64) -> Result<(), Failure> {

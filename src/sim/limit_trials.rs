@@ -21,7 +21,7 @@ use sunstar_client::{Outcome, Rejection, Reply};
 
 use self::payload::RequestLimit;
 pub(super) use self::payload::{FILLER_VALUE_BYTES, Payload, TIME_SLICES_MAX, filler_key};
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::probes::Violation;
 use super::redis::is_refusal;
 
@@ -34,7 +34,7 @@ const EXEC_SCRIPT: &str = "local replies, command = {}, {}
     end
     return replies";
 
-/// All limit tests of a run, by number.
+/// All requests with which a simulation run tests the server's resource limits, indexed by number.
 #[derive(Debug, Default)]
 pub(super) struct LimitTrials {
     trials: Vec<LimitTrial>,
@@ -47,16 +47,16 @@ pub(super) struct LimitTrials {
 /// One request that tests a limit, across all of its attempts.
 #[derive(Debug)]
 pub(super) struct LimitTrial {
-    /// The prefix of the test's keys.
+    /// The prefix of the keys that this limit-testing request uses.
     pub(super) key: String,
     payload: Payload,
     form: RequestForm,
     /// The arguments that make the command exactly-once (`ONCE`), or empty.
-    prefix: Vec<String>,
+    exactly_once_args: Vec<String>,
     commands: Vec<String>,
     /// The keys that show whether the request ran, each with its length after zero runs and after one run.
     expected_lengths: Vec<(String, [usize; 2])>,
-    /// The number of attempts that were not rejected.
+    /// How many times this request was sent without being rejected.
     accepted_attempts: usize,
     has_run: bool,
 }
@@ -89,7 +89,8 @@ impl TrialOutcome {
 }
 
 impl LimitTrials {
-    /// Adds a test in the slot of `tag`, or one that consumes an earlier test's value. Returns its number.
+    /// Adds a limit-testing request, and returns its index. It reads and deletes a value left by an earlier request, if
+    /// there is one; otherwise it uses the slot of hash tag `tag`.
     pub(super) fn add(
         &mut self,
         tag: &str,
@@ -106,13 +107,14 @@ impl LimitTrials {
         let may_repeat =
             !(is_redis && trial.form == RequestForm::Transaction) && random.u8(..3) == 0;
         if let Some(token) = self.session_token.clone().filter(|_| may_repeat) {
-            trial.prefix = vec!["ONCE".into(), trial.key.clone(), token, (number + 1).to_string()];
+            trial.exactly_once_args =
+                vec!["ONCE".into(), trial.key.clone(), token, (number + 1).to_string()];
         }
         self.trials.push(trial);
         number
     }
 
-    /// Counts a new attempt of test `number`, and returns the test.
+    /// Counts one more attempt to send the limit-testing request with index `number`, and returns the request.
     pub(super) fn begin_attempt(&mut self, number: usize) -> &LimitTrial {
         self.trials[number].accepted_attempts += 1;
         &self.trials[number]
@@ -122,18 +124,18 @@ impl LimitTrials {
         &self.trials[number]
     }
 
-    /// Checks an attempt's outcome, and returns the event name under which to count it.
+    /// Checks the outcome of one attempt of a limit-testing request. Returns the coverage counter to increment.
     pub(super) fn record_outcome(
         &mut self,
         number: usize,
         outcome: &TrialOutcome,
-        spec: &Spec,
+        spec: &ClusterSpec,
     ) -> Result<&'static str, Violation> {
         let trial = &mut self.trials[number];
         let broken = |what, trial: &LimitTrial| Err((what, format!("{trial:?}: {outcome:?}")));
         let limit = match outcome {
             TrialOutcome::Unknown => return Ok("trial in doubt"),
-            TrialOutcome::Rejected(Rejection::ValueTooLarge) => Some(RequestLimit::Value),
+            TrialOutcome::Rejected(Rejection::ValueTooLarge) => Some(RequestLimit::ValueSize),
             TrialOutcome::Rejected(Rejection::MemoryFull) => Some(RequestLimit::Memory),
             TrialOutcome::Rejected(_) => None,
             TrialOutcome::Reply(Reply::Error(error)) => match RequestLimit::from_error(error) {
@@ -164,7 +166,7 @@ impl LimitTrials {
         Ok(limit.map_or("trial turned away", RequestLimit::event_name))
     }
 
-    /// The keys whose lengths [`Self::check`] needs.
+    /// Returns the keys whose value lengths [`Self::check`] needs to tell how often each test request ran.
     pub(super) fn keys_to_check(&self) -> impl Iterator<Item = &str> {
         self.trials.iter().flat_map(|trial| &trial.expected_lengths).map(|(key, _)| key.as_str())
     }
@@ -211,7 +213,7 @@ impl LimitTrial {
             key,
             payload,
             form,
-            prefix: Vec::new(),
+            exactly_once_args: Vec::new(),
             commands,
             expected_lengths,
             accepted_attempts: 0,
@@ -219,7 +221,7 @@ impl LimitTrial {
         }
     }
 
-    /// Returns a test that reads and deletes this test's value, and that takes over the final check of the key.
+    /// Returns a follow-up request that reads and deletes this request's value, and inherits the key's final check.
     fn read_and_delete_test(&mut self) -> Self {
         let (key, [_, length]) = self.expected_lengths.pop().expect("it has laid a value out");
         let payload = Payload::ConsumeValue { length };
@@ -229,7 +231,7 @@ impl LimitTrial {
             key,
             payload,
             form: RequestForm::SingleCommand,
-            prefix: Vec::new(),
+            exactly_once_args: Vec::new(),
             accepted_attempts: 0,
             has_run: false,
         }
@@ -237,11 +239,12 @@ impl LimitTrial {
 
     /// Whether the request is exactly-once (`ONCE`), and so is safe to retry.
     pub(super) const fn is_retryable(&self) -> bool {
-        !self.prefix.is_empty()
+        !self.exactly_once_args.is_empty()
     }
 
     pub(super) fn native_request(&self) -> Vec<u8> {
-        let mut words: Vec<Vec<u8>> = self.prefix.iter().map(|it| it.clone().into()).collect();
+        let mut words: Vec<Vec<u8>> =
+            self.exactly_once_args.iter().map(|it| it.clone().into()).collect();
         match self.form {
             RequestForm::SingleCommand => words.extend(self.commands[0].split(' ').map(Vec::from)),
             RequestForm::Transaction => {
@@ -267,7 +270,7 @@ impl LimitTrial {
                 format!("EVAL {} {}", EXEC_SCRIPT.replace(' ', "\t"), self.script_arguments())
             }
         };
-        vec![[&self.prefix[..], &[command]].concat().join(" ")]
+        vec![[&self.exactly_once_args[..], &[command]].concat().join(" ")]
     }
 
     fn script_arguments(&self) -> String {

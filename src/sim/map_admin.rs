@@ -28,11 +28,11 @@ use super::process::Process;
 use super::world::World;
 
 /// The request ID bit that marks requests to change the shard map.
-const REQUEST_ID_TAG: u64 = 1 << 61;
+const MAP_REQUEST_BIT: u64 = 1 << 61;
 const REPORT_REQUEST_ID: u64 = 1 << 60;
 const RETRY_INTERVAL: Micros = Micros::from_millis(300);
 /// The range of the delay before a follow-up change, such as removing a drained node.
-const STEP_DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
+const FOLLOW_UP_DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
 const NODE_START_DELAY: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
 /// The maximum numbers of nodes and groups that random changes create.
 const NODES_MAX: usize = 6;
@@ -44,9 +44,9 @@ pub(super) struct MapAdmin {
     /// The unfinished tasks, by ID.
     tasks: BTreeMap<u64, AdminTask>,
     last_id: u64,
-    /// Whether the next poll is scheduled, as it is while any task is unfinished.
+    /// Whether the simulated operator's next poll is scheduled. True while any of its tasks is unfinished.
     is_polling: bool,
-    /// The slots that contain clients' keys.
+    /// The slots that contain the simulated clients' keys. Random slot moves prefer them.
     used_slots: Vec<Slot>,
     confirmed_changes: u64,
     /// The highest epoch in any response from the shard master.
@@ -63,7 +63,7 @@ struct AdminTask {
 
 #[derive(Clone, Debug)]
 enum AdminAction {
-    /// Sends a request to the shard master. A change is counted as the given fault; a query has none.
+    /// Sends a request to the shard master. A map change is tallied under the given `Fault`; a query has `None`.
     SendRequest(Option<Fault>, PlacementOperation),
     /// Starts an added node as soon as the shard map lists it.
     StartNode(NodeId),
@@ -82,7 +82,7 @@ impl MapAdmin {
         }
     }
 
-    /// Whether all tasks are finished, and no response has mentioned an epoch after `epoch`.
+    /// Whether all admin requests are finished, and no response has reported a shard map newer than `epoch`.
     pub(super) fn is_done(&self, epoch: u64) -> bool {
         self.tasks.is_empty() && self.epoch <= epoch
     }
@@ -102,7 +102,7 @@ impl MapAdmin {
 
 impl World {
     /// Registers slots that contain keys, which random moves then prefer.
-    pub fn track_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
+    pub fn register_used_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
         self.map_admin.used_slots.extend(slots);
     }
 
@@ -170,7 +170,7 @@ impl World {
         for task in self.map_admin.tasks.values_mut() {
             task.not_before = now;
         }
-        // An unanswered request may have succeeded, so query the map until all groups follow it.
+        // An unanswered shard map change may have been applied, so query the map until all groups have adopted it.
         let query = PlacementOperation::Query { epoch: None };
         self.map_admin.add_task(AdminAction::SendRequest(None, query), now);
         self.poll_map_admin();
@@ -207,7 +207,7 @@ impl World {
             running.map(|node| node.id).filter(|&id| self.fault_targets.is_reachable(id)).collect();
         let Some(recipient) = self.map_admin.random.choice(running) else { return };
         self.env.trace.log(self.env.now, || format!("{recipient} is asked for {operation:?}"));
-        let ticket = REQUEST_ID_TAG | number;
+        let ticket = MAP_REQUEST_BIT | number;
         self.send_input(recipient, CoreId(0), Input::Placement { ticket, operation });
         self.map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
@@ -215,11 +215,11 @@ impl World {
     fn collect_map_responses(&mut self) {
         let mut answers = Vec::new();
         for node in self.nodes.values_mut() {
-            answers.extend(node.replies.extract_if(.., |it| it.ticket & REQUEST_ID_TAG != 0));
+            answers.extend(node.replies.extract_if(.., |it| it.ticket & MAP_REQUEST_BIT != 0));
         }
         for response in answers {
             if let AdminOutcome::Placement(answer) = response.answer {
-                self.handle_map_response(response.ticket & !REQUEST_ID_TAG, answer);
+                self.handle_map_response(response.ticket & !MAP_REQUEST_BIT, answer);
             }
         }
     }
@@ -240,7 +240,7 @@ impl World {
                 if let Some(fault) = *fault {
                     self.fault_counts.increment(fault);
                 }
-                self.schedule_follow_up(operation);
+                self.schedule_next_change(operation);
             }
             Err(refusal) => {
                 self.env.trace.log(self.env.now, || format!("{operation:?}: {refusal:?}"));
@@ -253,7 +253,7 @@ impl World {
                         self.map_admin.tasks.insert(number, task);
                     }
                     // An earlier attempt made the change, but its response was lost.
-                    GroupError::NoChange => self.schedule_follow_up(operation),
+                    GroupError::NoChange => self.schedule_next_change(operation),
                     _ => self.abandon_change(operation),
                 }
             }
@@ -268,9 +268,10 @@ impl World {
     }
 
     /// Schedules the follow-up to a completed change, such as removing a drained node.
-    fn schedule_follow_up(&mut self, operation: &PlacementOperation) {
+    fn schedule_next_change(&mut self, operation: &PlacementOperation) {
         let random = &mut self.map_admin.random;
-        let later = if self.fault_mix.is_active { period(random, STEP_DELAY) } else { Micros(0) };
+        let later =
+            if self.fault_mix.is_active { period(random, FOLLOW_UP_DELAY) } else { Micros(0) };
         let from = self.env.now + later;
         let action = match operation {
             PlacementOperation::AddNode { node, .. } => AdminAction::StartNode(*node),
@@ -300,7 +301,7 @@ impl World {
 
     /// Starts an added node with the newest map, once that map lists it.
     fn start_added_node(&mut self, number: u64, id: NodeId) {
-        let map = ShardMap::clone(&self.env.map);
+        let map = ShardMap::clone(&self.env.newest_map);
         let removed = self.node_mut(id).membership == Membership::Retired;
         if map.node(id).is_none() && !removed {
             return;
@@ -316,7 +317,7 @@ impl World {
 
     /// Picks a random map change of kind `fault`, if one is possible.
     fn choose_operation(&mut self, fault: Fault) -> Option<PlacementOperation> {
-        let map = self.env.map.clone();
+        let map = self.env.newest_map.clone();
         let staying = map.groups.iter().map(|group| group.id);
         let staying: Vec<GroupId> = staying.filter(|id| !map.leaving.contains(id)).collect();
         let hosts = map.nodes.iter().map(|node| node.id);
@@ -357,10 +358,10 @@ impl World {
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
         let slots = match random.u32(0..10) {
-            3 if self.spec.gathers_slots => {
+            3 if self.spec.concentrates_slots => {
                 return Some(PlacementOperation::Gather { auto: random.bool() });
             }
-            4 if self.spec.gathers_slots => return Some(PlacementOperation::Spread {}),
+            4 if self.spec.concentrates_slots => return Some(PlacementOperation::Spread {}),
             0 => {
                 let group = map.groups[random.usize(0..map.groups.len())].id;
                 let owned: Vec<u16> = map.owned_slots(group).iter().map(Slot::number).collect();
@@ -400,7 +401,7 @@ impl World {
         let random = self.fault_mix.rng_for(Fault::AddNode);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
-        let mut node = Node::new(id, smp, ShardMap::clone(&self.env.map), clock, &mut seed);
+        let mut node = Node::new(id, smp, ShardMap::clone(&self.env.newest_map), clock, &mut seed);
         node.membership = Membership::Joining;
         self.nodes.insert(id, node);
         join_operation(node_info(id))

@@ -12,7 +12,7 @@
 //! - A connection that *breaks* loses packets in flight, and both ends are notified.
 //! - A host without power is silent; a host without a process resets the connection.
 //!
-//! With `Spec::lossy_links`, unlike on real sockets, single batches of peer messages are lost, duplicated or reordered.
+//! With `ClusterSpec::lossy_links`, unlike on real sockets, single batches of peer messages are lost, duplicated or reordered.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -55,7 +55,7 @@ pub(super) struct Delivery {
 pub(super) struct Network {
     connections: BTreeMap<WireId, Connection>,
     connections_opened: u64,
-    /// The times at which to poll each stream: at least one for each packet that is not stalled.
+    /// The scheduled packet arrivals, by connection and receiving end: at least one per packet that is not stalled.
     arrivals: Schedule<(WireId, Side)>,
     /// The number of active partitions that block each route.
     blocked_routes: VecMap<Route, u32>,
@@ -70,7 +70,7 @@ pub(super) struct Network {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PacketFaults {
-    pub(super) resent: u64,
+    pub(super) retransmitted: u64,
     pub(super) lost: u64,
     pub(super) duplicated: u64,
     pub(super) reordered: u64,
@@ -82,7 +82,7 @@ struct Connection {
     hosts: [NodeId; 2],
     /// Whether each end has closed the connection.
     closed: [bool; 2],
-    /// Whether each end lost power, and so has not notified the other.
+    /// For each end of the connection, whether its host lost power and so never notified the other end.
     lost_power: [bool; 2],
     /// The packets in flight to each end.
     streams: [Stream; 2],
@@ -94,7 +94,7 @@ struct Stream {
     packets: VecDeque<(Time, Packet)>,
     /// The arrival time of the most recently sent packet.
     last_arrival_at: Time,
-    /// Whether a partition blocks the first packet.
+    /// Whether a network partition is holding back the packet at the head of the queue.
     is_blocked: bool,
 }
 
@@ -155,7 +155,7 @@ impl Network {
         let to = from.other();
         let mut delay = self.conditions.delay(&mut self.random);
         if !self.is_lossy && percent_chance(&mut self.random, self.conditions.lost_percent) {
-            self.packet_faults.resent += 1;
+            self.packet_faults.retransmitted += 1;
             delay.0 += self.conditions.resend_delay(&mut self.random).0;
         }
         let Some(connection) = self.connections.get_mut(&wire) else { return };
@@ -255,7 +255,7 @@ impl Network {
         self.connections.get(&wire).map(|connection| connection.hosts.into())
     }
 
-    /// Delays all further packets to one end until at least `until`.
+    /// Delays all further packets to the `to` end of a connection until at least `until`.
     pub(super) fn delay_until(&mut self, wire: WireId, to: Side, until: Time) {
         if let Some(connection) = self.connections.get_mut(&wire) {
             let stream = &mut connection.streams[to.index()];
@@ -380,7 +380,7 @@ mod tests {
             let arrived = received(&mut network, 10_000_000, Side::Callee);
             assert_eq!(arrived, (0..10).collect::<Vec<_>>());
         }
-        assert!(network.packet_faults.resent > 20, "{:?}", network.packet_faults);
+        assert!(network.packet_faults.retransmitted > 20, "{:?}", network.packet_faults);
     }
 
     #[test]

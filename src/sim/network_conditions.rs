@@ -12,12 +12,12 @@ pub struct LinkQuality {
     /// The percentage of packets that get a latency spike.
     pub spike_percent: u32,
     /// The maximum extra delay of a latency spike.
-    pub spike_max: Micros,
-    /// The percentage of lost packets. They are retransmitted, except with `Spec::lossy_links`.
+    pub latency_spike_max: Micros,
+    /// The percentage of lost packets. They are retransmitted, except with `ClusterSpec::lossy_links`.
     pub lost_percent: u32,
-    /// The percentage of peer message batches that are duplicated, with `Spec::lossy_links`.
+    /// The percentage of peer message batches that are duplicated, with `ClusterSpec::lossy_links`.
     pub duplicated_percent: u32,
-    /// The percentage of peer message batches that are reordered, with `Spec::lossy_links`.
+    /// The percentage of peer message batches that are reordered, with `ClusterSpec::lossy_links`.
     pub reordered_percent: u32,
 }
 
@@ -30,7 +30,7 @@ impl LinkQuality {
             latency: Micros(50),
             jitter: Micros(50),
             spike_percent: 0,
-            spike_max: Micros(0),
+            latency_spike_max: Micros(0),
             lost_percent: 0,
             duplicated_percent: 0,
             reordered_percent: 0,
@@ -46,7 +46,7 @@ impl LinkQuality {
             latency: Micros(20 << random.u32(0..10)),
             jitter: Micros(20 << random.u32(0..10)),
             spike_percent: percent(random, 20),
-            spike_max: Micros(1_000 << random.u32(0..10)),
+            latency_spike_max: Micros(1_000 << random.u32(0..10)),
             lost_percent: percent(random, 10),
             duplicated_percent: percent(random, 20),
             reordered_percent: percent(random, 20),
@@ -56,7 +56,7 @@ impl LinkQuality {
     /// Samples the latency of one packet.
     pub(super) fn delay(&self, random: &mut fastrand::Rng) -> Micros {
         let spike = percent_chance(random, self.spike_percent);
-        let spike = if spike { random.u64(0..=self.spike_max.0) } else { 0 };
+        let spike = if spike { random.u64(0..=self.latency_spike_max.0) } else { 0 };
         Micros(self.latency.0 + random.u64(0..=self.jitter.0) + spike)
     }
 

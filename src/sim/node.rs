@@ -11,7 +11,7 @@ use sunstar_wal::Superblock;
 
 use super::bootstrapper::Bootstrapper;
 use super::clock::NodeClock;
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::disk::{
     Disk, DiskContents, DiskOutput, DiskSpeed, OpenError, OpenSettings, PowerLossDamage,
     RecoveredDisk,
@@ -19,7 +19,7 @@ use super::disk::{
 use super::environment::Environment;
 use super::event::{Event, Pid};
 use super::event_loop::{IoContext, TurnOutcome};
-use super::hardware::{BandwidthLimit, InputMeter};
+use super::hardware::{BandwidthLimit, TrafficMeter};
 use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
@@ -31,15 +31,15 @@ pub(super) const CLUSTER_ID: ClusterId = ClusterId(0x5075_a235);
 
 #[derive(Debug)]
 pub(super) struct Node {
-    /// The number in the machine's addresses. Except in lifecycle runs, it is also the node ID.
+    /// The host number in the machine's network addresses. Also the node ID, except in cluster lifecycle simulations.
     pub(super) id: NodeId,
-    pub(super) identity: Identity,
+    pub(super) identity: SimNodeIdentity,
     pub(super) clock: NodeClock,
     pub(super) disk: Disk,
     /// The shard map to use until the disk has a later one: the cluster's initial map, or the map received when the
     /// node joined or returned with a blank disk.
-    first_map: ShardMap,
-    /// Whether `first_map` was received from a running cluster.
+    startup_map: ShardMap,
+    /// Whether `startup_map` was received from a running cluster.
     has_joined: bool,
     core_count: u16,
     /// Whether the next process crashes while it moves groups between cores, after a change of the core count.
@@ -51,12 +51,12 @@ pub(super) struct Node {
     /// The responses to admin requests that have not been collected yet.
     pub(super) replies: Vec<AdminAnswer>,
     pub(super) membership: Membership,
-    /// Overrides `Spec::memory_max` for this node.
+    /// Overrides `ClusterSpec::memory_max` for this node.
     pub(super) memory_max: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Identity {
+pub(super) struct SimNodeIdentity {
     pub(super) cluster: ClusterId,
     pub(super) node_id: NodeId,
     /// The cluster's initial settings, if `Bootstrap` let this disk take part in creating the cluster.
@@ -67,8 +67,8 @@ pub(super) struct Identity {
 #[derive(Debug)]
 pub(super) struct UnmountedDisk {
     files: DiskContents,
-    identity: Identity,
-    first_map: ShardMap,
+    identity: SimNodeIdentity,
+    startup_map: ShardMap,
     has_joined: bool,
 }
 
@@ -96,7 +96,7 @@ impl Node {
     pub(super) fn new(
         id: NodeId,
         core_count: u16,
-        first_map: ShardMap,
+        startup_map: ShardMap,
         clock: NodeClock,
         random: &mut fastrand::Rng,
     ) -> Self {
@@ -104,14 +104,14 @@ impl Node {
             id,
             clock,
             disk: Disk::new(DiskSpeed::default(), random.fork()),
-            first_map,
+            startup_map,
             has_joined: false,
             core_count,
             crashes_in_reshard: false,
             has_power: true,
             process: None,
             bootstrapper: None,
-            identity: Identity { cluster: CLUSTER_ID, node_id: id, founding_settings: None },
+            identity: SimNodeIdentity { cluster: CLUSTER_ID, node_id: id, founding_settings: None },
             replies: Vec::new(),
             membership: Membership::Member,
             memory_max: None,
@@ -126,7 +126,11 @@ impl Node {
     ///
     /// # Errors
     /// If recovery from the disk fails.
-    pub(super) fn start(&mut self, env: &mut Environment, spec: &Spec) -> Result<(), StartError> {
+    pub(super) fn start(
+        &mut self,
+        env: &mut Environment,
+        spec: &ClusterSpec,
+    ) -> Result<(), StartError> {
         assert!(self.process.is_none(), "{} runs", self.id);
         let now = self.time(env);
         let RecoveredDisk { superblock, map, cores, was_blank, .. } = self.open_disk(spec)?;
@@ -138,18 +142,18 @@ impl Node {
             let transport =
                 env.gateway_config.map(|it| it.open(&config, self.id, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
-            reactor.set_limits(spec.limits);
+            reactor.set_execution_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
             reactor.step(now, Input::LimitFullMesh { nodes_max: spec.full_mesh_nodes_max });
             reactor.step(now, Input::CapClusterVersion { version_max: env.version_max });
-            if spec.gathers_slots {
+            if spec.concentrates_slots {
                 reactor.step(now, Input::ConcentrateSlotsAtBootstrap);
             }
-            if spec.is_supervised {
+            if spec.has_auto_repair {
                 reactor.step(now, Input::SuperviseAtFirstStart { auto_balance: false });
             }
-            let input_meter = spec.hardware.map(InputMeter::new);
-            started.push(Core { input_meter, ..Core::new(reactor, peering, transport) });
+            let traffic_meter = spec.hardware.map(TrafficMeter::new);
+            started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport) });
         }
         if let Some(hardware) = spec.hardware.filter(|_| !env.network.has_bandwidth_limit(self.id))
         {
@@ -162,7 +166,7 @@ impl Node {
         let process_id = env.next_process_id();
         let process = Process::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
-        (process.has_formatted, process.free_bytes) = (was_blank, spec.free_disk_bytes);
+        (process.has_formatted_disk, process.free_disk_bytes) = (was_blank, spec.free_disk_bytes);
         env.trace.log(env.now, || format!("{} starts", self.id));
         env.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
@@ -172,7 +176,7 @@ impl Node {
     pub(super) fn open_offline(
         &mut self,
         env: &Environment,
-        spec: &Spec,
+        spec: &ClusterSpec,
     ) -> Result<Vec<OfflineCore>, StartError> {
         let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(spec)?;
         let config = |core| self.config(CoreId(core), self.time(env), spec, &map, &superblock);
@@ -180,11 +184,11 @@ impl Node {
         (0..).zip(cores).map(recover).collect()
     }
 
-    fn open_disk(&mut self, spec: &Spec) -> Result<RecoveredDisk, OpenError> {
+    fn open_disk(&mut self, spec: &ClusterSpec) -> Result<RecoveredDisk, OpenError> {
         let settings = OpenSettings {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
-            map: &self.first_map,
+            map: &self.startup_map,
             joining: self.has_joined,
             cores: self.core_count,
             segment_bytes: spec.segment_bytes,
@@ -197,7 +201,7 @@ impl Node {
         &self,
         core: CoreId,
         now: Time,
-        spec: &Spec,
+        spec: &ClusterSpec,
         map: &ShardMap,
         superblock: &Superblock,
     ) -> ReactorConfig {
@@ -208,20 +212,20 @@ impl Node {
             node: self.identity.node_id,
             incarnation,
             core,
-            smp: superblock.cores,
+            smp: superblock.core_count,
             shard_map: map.clone(),
             seed: wall_offset ^ now.0 ^ incarnation.0.rotate_left(u32::from(core.0)),
             wall_offset,
             election_timeout: spec.election_timeout,
             heartbeat_interval: spec.heartbeat_interval,
-            lease: spec.lease,
+            lease: spec.read_lease,
             segment_bytes: spec.segment_bytes,
             log_salt_seed: superblock.log_seed,
             log_writes_in_flight_max: 4,
             live_segments_max: spec.live_segments_max,
             entries_memory_max: spec.entries_memory_max,
             memory_max: self.memory_max.unwrap_or(spec.memory_max),
-            slot_chunk_bytes: spec.chunk_bytes,
+            slot_chunk_bytes: spec.migration_chunk_bytes,
         }
     }
 
@@ -256,10 +260,10 @@ impl Node {
     }
 
     /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
-    pub(super) fn would_restart_intact(&self, env: &Environment, spec: &Spec) -> bool {
+    pub(super) fn would_restart_intact(&self, env: &Environment, spec: &ClusterSpec) -> bool {
         let Ok((superblock, cores)) = self.disk.inspect() else { return false };
         let Ok(kept) = self.disk.stored_map() else { return false };
-        let map = kept.as_ref().unwrap_or(&self.first_map);
+        let map = kept.as_ref().unwrap_or(&self.startup_map);
         let now = self.time(env);
         (0..).map(CoreId).zip(cores).all(|(core, recovered)| {
             let config = self.config(core, now, spec, map, &superblock);
@@ -293,12 +297,12 @@ impl Node {
     /// Gives a stopped node the map with which it joins, or rejoins with a blank disk.
     pub(super) fn set_join_map(&mut self, map: ShardMap) {
         assert!(self.process.is_none(), "{} runs", self.id);
-        (self.first_map, self.has_joined, self.membership) = (map, true, Membership::Member);
+        (self.startup_map, self.has_joined, self.membership) = (map, true, Membership::Member);
     }
 
     /// Sets the identity and map with which the next start formats the blank disk.
-    pub(super) fn set_identity(&mut self, identity: Identity, map: ShardMap) {
-        (self.identity, self.first_map, self.has_joined) =
+    pub(super) fn set_identity(&mut self, identity: SimNodeIdentity, map: ShardMap) {
+        (self.identity, self.startup_map, self.has_joined) =
             (identity, map, identity.founding_settings.is_none());
     }
 
@@ -315,14 +319,14 @@ impl Node {
 
     fn unmounted_disk(&self, files: DiskContents) -> UnmountedDisk {
         let Self { identity, has_joined, .. } = *self;
-        UnmountedDisk { files, identity, first_map: self.first_map.clone(), has_joined }
+        UnmountedDisk { files, identity, startup_map: self.startup_map.clone(), has_joined }
     }
 
     /// Reattaches a data directory, and discards the current one.
     pub(super) fn remount(&mut self, disk: UnmountedDisk) {
-        let UnmountedDisk { files, identity, first_map, has_joined } = disk;
+        let UnmountedDisk { files, identity, startup_map, has_joined } = disk;
         self.disk.mount(files);
-        (self.identity, self.first_map, self.has_joined) = (identity, first_map, has_joined);
+        (self.identity, self.startup_map, self.has_joined) = (identity, startup_map, has_joined);
     }
 
     /// Stops a removed node permanently.
@@ -378,7 +382,7 @@ impl Node {
 
     pub(super) fn resume_disk(&mut self, env: &mut Environment) {
         self.disk.set_stalled(false);
-        schedule_disk(self.id, &self.disk, env);
+        schedule_disk_event(self.id, &self.disk, env);
     }
 
     pub(super) fn run_core(
@@ -394,7 +398,7 @@ impl Node {
         let disk_due = io.disk.deadline();
         let outcome = process.run_turn(core, &mut io);
         if outcome != TurnOutcome::Idle || self.disk.deadline() != disk_due {
-            schedule_disk(self.id, &self.disk, env);
+            schedule_disk_event(self.id, &self.disk, env);
         }
         outcome
     }
@@ -406,7 +410,7 @@ impl Node {
         let disk_due = io.disk.deadline();
         let next = process.tick(&mut io);
         if self.disk.deadline() != disk_due {
-            schedule_disk(self.id, &self.disk, env);
+            schedule_disk_event(self.id, &self.disk, env);
         }
         let at = self.clock.true_time_of(next).max(env.now + Micros(1));
         env.schedule.push(at, Event::Tick { node: self.id, process_id });
@@ -425,7 +429,7 @@ impl Node {
                 process.push_input(env, core, InboxItem::Disk(done));
             }
         }
-        schedule_disk(self.id, &self.disk, env);
+        schedule_disk_event(self.id, &self.disk, env);
         false
     }
 
@@ -464,7 +468,7 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
 }
 
 /// Schedules an event for the disk's next completion.
-fn schedule_disk(node: NodeId, disk: &Disk, env: &mut Environment) {
+fn schedule_disk_event(node: NodeId, disk: &Disk, env: &mut Environment) {
     if let Some(at) = disk.deadline() {
         env.schedule.push(at.max(env.now), Event::DiskCompletion { node, at });
     }
@@ -477,17 +481,19 @@ mod tests {
 
     #[test]
     fn a_node_that_lacks_a_replica_is_not_intact() {
-        let (id, mut world) = (NodeId(1), World::new(7, Spec::small(1, 1)));
-        while !world.nodes[&id].is_intact(&world.env.map) {
+        let (id, mut world) = (NodeId(1), World::new(7, ClusterSpec::small(1, 1)));
+        while !world.nodes[&id].is_intact(&world.env.newest_map) {
             world.step();
         }
-        assert!(!world.nodes[&id].is_intact(&World::new(7, Spec::small(1, 2)).env.map));
+        assert!(
+            !world.nodes[&id].is_intact(&World::new(7, ClusterSpec::small(1, 2)).env.newest_map)
+        );
     }
 
     #[test]
     fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
-        let mut world = World::new(7, Spec { cores: vec![3], ..Spec::small(1, 1) });
+        let mut world = World::new(7, ClusterSpec { cores: vec![3], ..ClusterSpec::small(1, 1) });
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {
             while !done(&world.nodes[&id]) {
                 world.step();

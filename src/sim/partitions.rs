@@ -50,7 +50,7 @@ impl World {
         let (long, times) = (period(random, PARTITION_DURATION), random.u32(2..8));
         self.cut_links(fault, &routes);
         let fault_end = match fault {
-            Fault::Flap => FaultEnd::Flap(routes, times),
+            Fault::Flap => FaultEnd::FlapLinks(routes, times),
             _ => FaultEnd::RestoreLinks(routes),
         };
         self.env.schedule_in(long, Event::EndFault(fault_end));
@@ -68,7 +68,7 @@ impl World {
         let (pause, long) = (period(random, FLAP_DURATION), period(random, FLAP_DURATION));
         self.env.schedule_in(pause, Event::CutLinks(routes.clone()));
         let after = Micros(pause.0 + long.0);
-        self.env.schedule_in(after, Event::EndFault(FaultEnd::Flap(routes, left - 1)));
+        self.env.schedule_in(after, Event::EndFault(FaultEnd::FlapLinks(routes, left - 1)));
     }
 
     pub(super) fn cut_links(&mut self, fault: Fault, routes: &[Route]) {

@@ -9,7 +9,7 @@ use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::packet::Packet;
 use super::process::Process;
-use super::sockets::Role;
+use super::sockets::SocketRole;
 
 impl Process {
     /// Performs the I/O that the core's `Peering` requests. Must be called after every change to the `Peering`.
@@ -19,11 +19,11 @@ impl Process {
             let out = &mut *io.env;
             match output {
                 Output::Dial(dial, address) => {
-                    let wire = self.dial(out, core, &address, Role::Peering);
+                    let wire = self.dial(out, core, &address, SocketRole::Peering);
                     self.core(core).peering.handle_dial(now, dial, Some(wire));
                 }
                 Output::Send(wire, bytes) => {
-                    self.sent_traffic.peering.add(&bytes);
+                    self.sent_traffic.link_control.add(&bytes);
                     self.send_bytes(out, wire, &bytes);
                 }
                 Output::Close(wire, ending) => {
@@ -37,7 +37,12 @@ impl Process {
                         out.send_to_core(self.address(other), item);
                     }
                 }
-                Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
+                Output::NodeUp(ReachedNode {
+                    node,
+                    incarnation,
+                    is_first_incarnation: is_first,
+                    smp,
+                }) => {
                     self.core(core).step(now, Input::NodeUp { node, incarnation, is_first, smp });
                 }
                 Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),
@@ -45,13 +50,13 @@ impl Process {
                 Output::MapReceived(epoch, bytes) => {
                     self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });
                 }
-                Output::RivalCluster(rival) => self.rival_cluster = Some(rival),
+                Output::RivalCluster(rival) => self.conflicting_cluster = Some(rival),
             }
         }
     }
 
     pub(super) fn send_to_peer(&mut self, core: CoreId, io: &mut IoContext<'_>, send: PeerSend) {
-        self.sent_traffic.batches.add(&send.bytes);
+        self.sent_traffic.message_batches.add(&send.bytes);
         if let Some((wire, bytes)) = self.core(core).peering.route(io.now, send.to, send.bytes) {
             self.send(io.env, wire, Packet::Batch(bytes));
         }

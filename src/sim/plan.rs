@@ -11,7 +11,7 @@ use sunstar_client::Options;
 use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::gateway::GatewayConfig;
 use super::lasting_fault::LastingFault;
 use super::workload::Workload;
@@ -19,14 +19,14 @@ use super::workload::Workload;
 /// A run's configuration, derived from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct RunPlan {
-    pub(super) spec: Spec,
+    pub(super) spec: ClusterSpec,
     pub(super) workload: Workload,
     /// The Redis clients' workload. It has no clients unless `gateway_config` is set.
     pub(super) redis_workload: Workload,
     pub(super) gateway_config: Option<GatewayConfig>,
     /// The native clients' options. Each client gets its own seed.
     pub(super) client_options: Options,
-    pub(super) fault_time: Micros,
+    pub(super) fault_duration: Micros,
     pub(super) client_lifetime: Micros,
     /// How long the cluster stays at its first version, in runs that test an upgrade.
     pub(super) upgrade_after: Option<Micros>,
@@ -43,16 +43,16 @@ const MAP_CHANGE_TIME_MAX: Micros = Micros::from_secs(20);
 
 /// An instruction limit high enough for a script to exhaust its memory. That costs every replica a tenth of a second,
 /// so only one in `HIGH_WORK_ONE_IN` runs uses it.
-pub(super) const HIGH_WORK_LIMIT: u64 = 50_000_000;
+pub(super) const HIGH_INSTRUCTION_LIMIT: u64 = 50_000_000;
 const HIGH_WORK_ONE_IN: u8 = 32;
 
-/// The instruction limit that the clients which test collections need.
-const COLLECTIONS_WORK_LIMIT: u64 = 3_000_000;
+/// The minimum per-request instruction limit for the clients that test lists, hashes and sets.
+const COLLECTIONS_INSTRUCTION_LIMIT: u64 = 3_000_000;
 
-/// The odds that a run has little memory, if its values are small and it starts at the newest cluster version.
+/// The odds (one in N) of low-memory nodes, in runs with small values that start at the newest cluster version.
 const LOW_MEMORY_ONE_IN: u8 = 3;
 
-/// The odds that a run with forwarding gateways starts with its slots in one group.
+/// The odds (one in N) that a run starts with all slots in one group, if its gateways forward commands.
 const SINGLE_OWNER_ONE_IN: u8 = 4;
 
 /// One run in this many reports CPU contention to its cores, which makes them pace their replication rounds.
@@ -65,18 +65,20 @@ impl RunPlan {
         spec.lanes = random_lane_count(seed);
         let mut workload = Workload::random(&mut random, &spec.map());
         spec.segment_bytes = random_segment_bytes(&mut random, &workload);
-        let fault_time = Micros::from_secs(random.u64(15..60));
-        workload.pause_us = fault_time.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
+        let fault_duration = Micros::from_secs(random.u64(15..60));
+        workload.pause_us =
+            fault_duration.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
         let client_lifetime = Micros::from_secs(random.u64(5..60));
         let options = client_options(&mut random, spec.election_timeout);
-        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_time.0)));
+        let upgrade_after =
+            (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_duration.0)));
         let (redis_workload, gateway_config) =
-            random_redis_setup(&mut random, &workload, fault_time);
+            random_redis_setup(&mut random, &workload, fault_duration);
         spec.limits = random_limits(seed, gateway_config.is_some());
         if upgrade_after.is_none() && workload.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut spec, &mut random);
         }
-        spec.gathers_slots = gateway_config.is_some_and(|it| it.forwards_commands)
+        spec.concentrates_slots = gateway_config.is_some_and(|it| it.forwards_commands)
             && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
         if random.u8(..CPU_WAIT_ONE_IN) == 0 {
             spec.cpu_wait = Micros::from_millis(1);
@@ -90,7 +92,7 @@ impl RunPlan {
             redis_workload,
             gateway_config,
             client_options: options,
-            fault_time,
+            fault_duration,
             client_lifetime,
             upgrade_after,
         }
@@ -111,21 +113,21 @@ impl RunPlan {
         (spec.groups, spec.lanes) = (groups, random_lane_count(seed));
         (spec.segment_bytes, spec.lossy_links) = (2 << 20, false);
         let mut workload = Workload::random(&mut random, &spec.map());
-        let fault_time = Micros::from_secs(random.u64(20..30));
-        workload.pause_us = fault_time.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
+        let fault_duration = Micros::from_secs(random.u64(20..30));
+        workload.pause_us = fault_duration.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
         let mut options = client_options(&mut random, spec.election_timeout);
         (options.request_timeout, options.connect_timeout) =
             (spec.election_timeout, spec.election_timeout);
         // Keep the timeout short: a write of unknown outcome is retried only at the same group, even if that group is lost.
         options.operation_timeout = Micros::from_secs(4);
         let (redis_workload, gateway_config) =
-            random_redis_setup(&mut random, &workload, fault_time);
+            random_redis_setup(&mut random, &workload, fault_duration);
         spec.limits = random_limits(seed, gateway_config.is_some());
         if kind == LastingFault::Memory {
             // The probe of expired-key removal sets thousands of keys in one transaction.
             spec.limits = Limits { work_max: 16_000_000, ..spec.limits };
             set_reply_max(&mut spec.limits, 64 << 10);
-            spec.limits.slice_work = spec.limits.slice_work.max(10_000);
+            spec.limits.time_slice_work = spec.limits.time_slice_work.max(10_000);
         }
         Self {
             spec,
@@ -133,45 +135,45 @@ impl RunPlan {
             redis_workload,
             gateway_config,
             client_options: options,
-            fault_time,
-            client_lifetime: fault_time,
+            fault_duration,
+            client_lifetime: fault_duration,
             upgrade_after: None,
         }
     }
 
-    /// Configures the run to test the first spreading of slots: one owner, idle groups and ordered pipelines.
+    /// Configures the run to test pipeline ordering while slots first spread from one group to the empty groups.
     pub(super) fn enable_spreading(&mut self) {
         self.spec.cores.truncate(3);
-        (self.spec.groups, self.spec.gathers_slots) = (self.spec.groups.max(2), true);
-        self.add_plain_clients();
+        (self.spec.groups, self.spec.concentrates_slots) = (self.spec.groups.max(2), true);
+        self.add_redis_clients();
     }
 
     /// Spreads the slots over `groups` groups from the start, and adds non-cluster Redis clients.
     pub(super) fn spread_over_groups(&mut self, groups: u32) {
-        (self.spec.groups, self.spec.gathers_slots) = (groups, false);
-        self.add_plain_clients();
+        (self.spec.groups, self.spec.concentrates_slots) = (groups, false);
+        self.add_redis_clients();
     }
 
-    fn add_plain_clients(&mut self) {
+    fn add_redis_clients(&mut self) {
         let timeout = self.gateway_config.map_or(Micros::from_secs(4), |it| it.timeout);
         (self.gateway_config, self.upgrade_after) =
             (Some(GatewayConfig { forwards_commands: true, timeout }), None);
-        self.spec.limits.work_max = self.spec.limits.work_max.max(COLLECTIONS_WORK_LIMIT);
-        self.fault_time = Micros::from_secs(15);
+        self.spec.limits.work_max = self.spec.limits.work_max.max(COLLECTIONS_INSTRUCTION_LIMIT);
+        self.fault_duration = Micros::from_secs(15);
         self.redis_workload =
-            self.workload.for_redis(2, 2 * self.fault_time.0 / PIPELINE_PAUSES_PER_RUN);
+            self.workload.for_redis(2, 2 * self.fault_duration.0 / PIPELINE_PAUSES_PER_RUN);
     }
 
-    /// Adds spare nodes, and enough time for many automatic steps.
+    /// Configures the run to test automatic repair and balancing: adds spare nodes, and time for many map changes.
     pub(super) fn make_supervised(&mut self) {
         self.spec.cores = self.spec.cores.iter().copied().cycle().take(6).collect();
-        (self.spec.groups, self.fault_time) = (self.spec.groups.max(2), Micros::from_secs(60));
+        (self.spec.groups, self.fault_duration) = (self.spec.groups.max(2), Micros::from_secs(60));
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
     pub(super) fn extend_for_map_changes(&mut self, changes: u64) {
         self.spec.groups = self.spec.groups.max(2);
-        self.fault_time = Micros(changes * MAP_CHANGE_TIME_MAX.0);
+        self.fault_duration = Micros(changes * MAP_CHANGE_TIME_MAX.0);
         let expected = changes * MAP_CHANGE_TIME.0;
         self.workload.pause_us =
             expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
@@ -180,29 +182,29 @@ impl RunPlan {
     }
 }
 
-fn random_spec(random: &mut fastrand::Rng) -> Spec {
+fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     let nodes = if random.u32(0..4) == 0 { 5 } else { 3 };
     let groups = random.u32(1..=4);
     let election_timeout = Micros::from_millis(random.u64(3..=10) * 100);
-    let mut spec = Spec::small(nodes, groups);
+    let mut spec = ClusterSpec::small(nodes, groups);
     let cores_max = [1, 1, 2, 3][random.usize(0..4)];
     spec.cores = (0..nodes).map(|_| random.u16(1..=cores_max)).collect();
     spec.election_timeout = election_timeout;
     spec.heartbeat_interval = Micros(election_timeout.0 / 10);
-    spec.lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
+    spec.read_lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
     spec.live_segments_max = random.usize(2..6);
     spec.entries_memory_max = 16 << (10 + random.u32(0..6));
     spec.lossy_links = random.u32(0..4) == 0;
-    spec.chunk_bytes = 64 << random.u32(0..13);
+    spec.migration_chunk_bytes = 64 << random.u32(0..13);
     spec
 }
 
-/// Picks per-command limits that limit tests can reach but other clients do not. In half of the runs, even an ordinary
-/// frame takes more than one time slice.
+/// Picks per-command resource limits that only the requests meant to test them can reach. In half of the runs, time
+/// slices are so short that even an ordinary request must yield.
 fn random_limits(seed: u64, has_collections: bool) -> Limits {
     let mut random = fastrand::Rng::with_seed(seed ^ 0x6c69_6d69_7473);
     let is_ample = random.u8(..HIGH_WORK_ONE_IN) == 0;
-    let work_min = if has_collections { COLLECTIONS_WORK_LIMIT } else { 200_000 };
+    let work_min = if has_collections { COLLECTIONS_INSTRUCTION_LIMIT } else { 200_000 };
     let slice_bits = if is_ample {
         15..20
     } else if random.bool() {
@@ -211,12 +213,12 @@ fn random_limits(seed: u64, has_collections: bool) -> Limits {
         10..20
     };
     let mut limits = Limits {
-        work_max: if is_ample { HIGH_WORK_LIMIT } else { work_min + random.u64(..200_000) },
+        work_max: if is_ample { HIGH_INSTRUCTION_LIMIT } else { work_min + random.u64(..200_000) },
         reply_max: 16 << random.u32(10..13),
-        journal_max: 1 << random.u32(10..24),
-        reserve_bytes_min: 1 << random.u32(12..17),
-        slice_work: 1 << random.u32(slice_bits),
-        // In half of the runs, the inline limit is so low that even ordinary replies are fetched in chunks.
+        undo_bytes_max: 1 << random.u32(10..24),
+        memory_reserve_min: 1 << random.u32(12..17),
+        time_slice_work: 1 << random.u32(slice_bits),
+        // In half of the runs, make the largest unchunked reply so small that ordinary replies are fetched in chunks.
         inline_reply_bytes_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
         long_reply_max: 0,
     };
@@ -225,18 +227,18 @@ fn random_limits(seed: u64, has_collections: bool) -> Limits {
     limits
 }
 
-/// Sets the same size limit for inline and chunked replies, as the limit tests expect.
+/// Sets the same maximum size for whole and chunked replies, as the tests of the reply limit expect.
 fn set_reply_max(limits: &mut Limits, bytes: usize) {
     (limits.reply_max, limits.long_reply_max) = (bytes, bytes);
     limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
-fn maybe_shrink_memory(spec: &mut Spec, random: &mut fastrand::Rng) {
+fn maybe_shrink_memory(spec: &mut ClusterSpec, random: &mut fastrand::Rng) {
     if random.u8(..LOW_MEMORY_ONE_IN) == 0 {
         spec.memory_max = random.u64(512..768) << 10;
         set_reply_max(&mut spec.limits, 16 << 10);
         // The migration chunks of a slot that fills the whole memory must fit into a log segment.
-        spec.chunk_bytes = spec.chunk_bytes.min(16 << 10);
+        spec.migration_chunk_bytes = spec.migration_chunk_bytes.min(16 << 10);
     }
 }
 
@@ -255,7 +257,7 @@ fn random_redis_setup(
     (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
 }
 
-/// Picks the number of lanes. One run in three has multi-leader groups.
+/// Picks the number of Raft logs (lanes) per group. One run in three has multi-leader groups.
 fn random_lane_count(seed: u64) -> u16 {
     [1, 1, 1, 1, 2, 3][fastrand::Rng::with_seed(seed ^ 0x006c_616e_6573).usize(0..6)]
 }
@@ -282,7 +284,7 @@ fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Optio
 
 impl fmt::Display for RunPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { spec, workload, client_options, fault_time, .. } = self;
+        let Self { spec, workload, client_options, fault_duration, .. } = self;
         let cores: Vec<String> = spec.cores.iter().map(u16::to_string).collect();
         write!(
             f,
@@ -294,16 +296,16 @@ impl fmt::Display for RunPlan {
             spec.groups,
             if spec.lanes > 1 { format!("up to {} lanes", spec.lanes) } else { "one lane".into() },
             spec.election_timeout.0 / 1_000,
-            if spec.lease.is_some() { "leases" } else { "no leases" },
+            if spec.read_lease.is_some() { "leases" } else { "no leases" },
             spec.segment_bytes >> 10,
             workload.keys().count(),
             workload.clients,
-            workload.outstanding_max,
+            workload.in_flight_max,
             client_options.operation_timeout.0 / 1_000,
-            fault_time.0 / 1_000_000,
+            fault_duration.0 / 1_000_000,
             if spec.lossy_links { ", harsh links" } else { "" },
             match self.gateway_config {
-                Some(_) if spec.gathers_slots => ", forwarded Redis clients, gathered slots",
+                Some(_) if spec.concentrates_slots => ", forwarded Redis clients, gathered slots",
                 Some(GatewayConfig { forwards_commands: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
@@ -311,7 +313,7 @@ impl fmt::Display for RunPlan {
             spec.memory_max >> 10,
             spec.limits.reply_max >> 10,
             spec.limits.work_max,
-            spec.limits.slice_work,
+            spec.limits.time_slice_work,
         )
     }
 }

@@ -12,7 +12,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::redis_calls::sibling_key;
+use super::redis_calls::other_key_in_slot;
 use super::world::World;
 
 /// The deadline of a write that must succeed: five seconds of slot downtime, and five for the client to find the slot.
@@ -22,7 +22,7 @@ const TTL_TOLERANCE: Micros = Micros::from_millis(100);
 
 /// The number of keys that expire at once (far more than one log entry removes), and the deadline for their removal.
 const EXPIRING_KEY_COUNT: usize = 4_000;
-const CLEANUP_TIMEOUT: Micros = Micros::from_millis(400);
+const EXPIRY_CLEANUP_TIMEOUT: Micros = Micros::from_millis(400);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guarantee {
@@ -35,11 +35,11 @@ pub(super) enum Guarantee {
 /// A violated guarantee: a short description, and the details.
 pub(super) type Violation = (&'static str, String);
 
-/// A client that repeatedly checks one guarantee on its own keys.
+/// A simulated client that repeatedly checks one guarantee, such as availability or TTL accuracy, on its own keys.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(super) struct GuaranteeProbe {
     guarantee: Guarantee,
-    /// Other clients' keys, in whose slots the probe puts its own keys.
+    /// The other clients' keys. This checking client puts its own keys in the same slots.
     workload_keys: Vec<Vec<u8>>,
     /// The key of the current check. It is never reused, since a request of unknown outcome may execute at any time.
     key: Vec<u8>,
@@ -50,7 +50,7 @@ pub(super) struct Probe {
     random: fastrand::Rng,
 }
 
-/// The probe's current or next request.
+/// The current or next request of a client that checks a guarantee such as availability or TTL accuracy.
 #[derive(Clone, Debug)]
 enum ProbeStep {
     /// A write that checks availability. Its deadline counts from `required_since`, when its slot had to be available.
@@ -73,7 +73,7 @@ enum ProbeStep {
     CountKeys,
 }
 
-impl Probe {
+impl GuaranteeProbe {
     pub(super) fn new(
         guarantee: Guarantee,
         workload_keys: Vec<Vec<u8>>,
@@ -197,10 +197,10 @@ impl Probe {
                 return Err(self.violation("a transaction misjudges its watched key", reply));
             }
             (ProbeStep::SetExpiringKeys, Some(Reply::Array(_))) => {
-                next_at = now + CLEANUP_TIMEOUT;
+                next_at = now + EXPIRY_CLEANUP_TIMEOUT;
                 ProbeStep::CountKeys
             }
-            // The cleanup check runs only once, before any fault.
+            // Schedule no further request: the removal of expired keys is checked only once, before any fault.
             (ProbeStep::CountKeys, Some(Reply::Integer(0))) => return Ok(()),
             (ProbeStep::CountKeys, reply) => {
                 return Err(self.violation("expired keys pile up", reply));
@@ -214,7 +214,8 @@ impl Probe {
     }
 
     fn start_check(&mut self, world: &World) -> ProbeStep {
-        self.key = sibling_key(&self.workload_keys[self.random.usize(..self.workload_keys.len())]);
+        self.key =
+            other_key_in_slot(&self.workload_keys[self.random.usize(..self.workload_keys.len())]);
         self.key.extend_from_slice(format!("{:x}.", self.random.u64(..)).as_bytes());
         match self.guarantee {
             Guarantee::Availability => ProbeStep::Write { required_since: world.now() },

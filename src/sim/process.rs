@@ -12,7 +12,7 @@ use super::costs::SentTraffic;
 use super::environment::Environment;
 use super::event::{CoreAddress, Event, Pid};
 use super::event_loop::IoContext;
-use super::hardware::InputMeter;
+use super::hardware::TrafficMeter;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::sockets::Socket;
@@ -39,12 +39,12 @@ pub(super) struct Process {
     /// Whether the queues between cores are full, so that client commands cannot be forwarded.
     pub(super) core_queues_full: bool,
     pub(super) sent_traffic: SentTraffic,
-    /// The free disk space reported to the reactors; see `Spec::free_disk_bytes`.
-    pub(super) free_bytes: u64,
+    /// The free disk space reported to the reactors; see `ClusterSpec::free_disk_bytes`.
+    pub(super) free_disk_bytes: u64,
     /// This process has formatted its disk.
-    pub(super) has_formatted: bool,
+    pub(super) has_formatted_disk: bool,
     /// A conflicting cluster that this process has discovered, and that takes precedence over its own cluster.
-    pub(super) rival_cluster: Option<RivalCluster>,
+    pub(super) conflicting_cluster: Option<RivalCluster>,
 }
 
 pub(super) struct Core {
@@ -53,7 +53,7 @@ pub(super) struct Core {
     pub(super) is_turn_scheduled: bool,
     /// Whether the reactor has received input since its last event-loop turn.
     pub(super) has_input: bool,
-    /// The true time at which the core's latest event-loop turn ends.
+    /// The global simulation time at which the core's latest event-loop iteration ends.
     pub(super) busy_until: Time,
     /// Whether a tick was deferred because the core was busy.
     pub(super) tick_is_due: bool,
@@ -62,10 +62,10 @@ pub(super) struct Core {
     pub(super) transport: Option<Transport<WireId>>,
     pub(super) handshake_deadlines: Deadlines<WireId>,
     /// The core's input counters, in runs with `Hardware` limits.
-    pub(super) input_meter: Option<InputMeter>,
+    pub(super) traffic_meter: Option<TrafficMeter>,
     /// The number of event-loop turns so far, and its value when the gateway's view of the leaders was last checked.
     pub(super) turn_count: u64,
-    pub(super) view_checked_turn: Option<u64>,
+    pub(super) routing_checked_turn: Option<u64>,
 }
 
 impl Process {
@@ -83,9 +83,9 @@ impl Process {
             is_shutting_down: false,
             core_queues_full: false,
             sent_traffic: SentTraffic::default(),
-            free_bytes: 0,
-            has_formatted: false,
-            rival_cluster: None,
+            free_disk_bytes: 0,
+            has_formatted_disk: false,
+            conflicting_cluster: None,
         }
     }
 
@@ -97,8 +97,8 @@ impl Process {
         self.cores.iter()
     }
 
-    pub(super) fn input_meters(&mut self) -> impl Iterator<Item = &mut InputMeter> {
-        self.cores.iter_mut().filter_map(|core| core.input_meter.as_mut())
+    pub(super) fn traffic_meters(&mut self) -> impl Iterator<Item = &mut TrafficMeter> {
+        self.cores.iter_mut().filter_map(|core| core.traffic_meter.as_mut())
     }
 
     /// Returns the `Peering` of core 0, which monitors the other nodes and tracks their incarnations.
@@ -204,14 +204,14 @@ impl Core {
             peering,
             transport,
             handshake_deadlines: Deadlines::default(),
-            input_meter: None,
+            traffic_meter: None,
             turn_count: 0,
-            view_checked_turn: None,
+            routing_checked_turn: None,
         }
     }
 
     pub(super) fn step(&mut self, now: Time, input: Input<'_>) {
-        if let Some(meter) = &mut self.input_meter {
+        if let Some(meter) = &mut self.traffic_meter {
             meter.record(&input);
         }
         self.reactor.step(now, input);

@@ -22,9 +22,9 @@ pub(super) enum RequestPurpose {
     Retry(Vec<u8>),
     /// A random command, for which any reply is valid.
     RandomCommand,
-    /// A request from the client's `Probe`, which checks a guarantee such as availability or TTL accuracy.
+    /// A request from the client's `GuaranteeProbe`, which checks a guarantee such as availability or TTL accuracy.
     Probe,
-    /// The test of a request limit with this number.
+    /// A request that tests a resource limit, identified by its index among all such requests.
     LimitTest(usize),
     /// A `WATCH` or read that precedes a transaction.
     WatchRequest(WatchTransaction),
@@ -55,7 +55,7 @@ impl WatchTransaction {
     }
 
     /// Returns the next request. The final `EXEC` comes with the operation to record in the history.
-    pub(super) fn next_call(&self) -> (Vec<u8>, Option<RedisCall>) {
+    pub(super) fn next_request(&self) -> (Vec<u8>, Option<RedisCall>) {
         let (key, value) = (&self.key[..], self.value.clone());
         match &self.step {
             WatchStep::ReadVersion => (call_of([b"VERSION", key]), None),
@@ -70,7 +70,8 @@ impl WatchTransaction {
         }
     }
 
-    /// Advances to the next step, due at `due_at`. Returns `None` under cluster version 1, which has no key versions.
+    /// Advances the `WATCH` transaction to its next request, due at `due_at`. Returns `None` under cluster version 1,
+    /// which has no key versions.
     pub(super) fn handle_reply(self, reply: Reply, due_at: Time) -> Option<Self> {
         let step = match (self.step, reply) {
             (WatchStep::Get(version), Reply::Bulk(held)) => WatchStep::Exec(version, Some(held)),
@@ -99,7 +100,7 @@ pub(super) struct RedisCall {
 
 /// A scheduled retry of an exactly-once (`ONCE`) command, as a library would send after losing the reply.
 #[derive(Clone, Debug)]
-pub(super) struct OnceRetry {
+pub(super) struct ExactlyOnceRetry {
     pub(super) due_at: Time,
     pub(super) key: Vec<u8>,
     pub(super) call: Vec<u8>,
@@ -107,7 +108,7 @@ pub(super) struct OnceRetry {
     pub(super) first_reply: Vec<u8>,
 }
 
-impl OnceRetry {
+impl ExactlyOnceRetry {
     /// The longest delay of a retry; long enough for slots to move meanwhile.
     const DELAY_MAX: Micros = Micros::from_secs(8);
 
@@ -120,7 +121,7 @@ impl OnceRetry {
         now + Micros(if waits { random.u64(0..Self::DELAY_MAX.0) } else { 0 })
     }
 
-    /// Whether the server must still have the stored reply, given the client's `next` sequence number.
+    /// Whether the server must still cache this exactly-once command's reply, given the `next` sequence number.
     pub(super) const fn is_reply_retained(&self, next: u64) -> bool {
         next <= self.sequence + Self::RETAINED_REPLIES
     }
@@ -206,13 +207,13 @@ impl RedisCall {
 }
 
 /// Returns another key in the slot of `key`, which the checked history does not use.
-pub(super) fn sibling_key(key: &[u8]) -> Vec<u8> {
+pub(super) fn other_key_in_slot(key: &[u8]) -> Vec<u8> {
     if key.contains(&b'{') { [key, b"~"].concat() } else { [b"{", key, b"}~"].concat() }
 }
 
 /// Returns a random write command on other keys in the slot of `key`.
 pub(super) fn random_write(key: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
-    let (key, other) = (sibling_key(key), sibling_key(&sibling_key(key)));
+    let (key, other) = (other_key_in_slot(key), other_key_in_slot(&other_key_in_slot(key)));
     let span = (1_u64 << random.u32(0..14)).to_string();
     let number = random.u32(0..200).to_string();
     let (span, number) = (span.as_bytes(), number.as_bytes());

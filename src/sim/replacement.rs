@@ -15,7 +15,7 @@ use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 use super::world::World;
 
 /// The request ID bit that marks admin requests for node replacement.
-const REQUEST_ID_TAG: u64 = 1 << 63;
+const REPLACEMENT_REQUEST_BIT: u64 = 1 << 63;
 
 /// The group memberships reported to the simulated operator who replaces nodes.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl ReportedMemberships {
         self.members.clear();
     }
 
-    /// Whether `group` has committed a configuration that either has `incarnation` for `node` or omits the node.
+    /// Whether `group` has committed a Raft configuration that omits `node` or lists it with disk ID `incarnation`.
     pub(super) fn accepts(&self, group: GroupId, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.get(&group).is_some_and(|members| {
             let named = members.incarnations.get(&node) == Some(&incarnation);
@@ -53,16 +53,16 @@ impl ReportedMemberships {
 }
 
 impl World {
-    /// Advances the replacement of a node's disk, and returns whether it is complete.
+    /// Makes progress on readmitting a node with a new disk to its groups. Returns whether that is complete.
     pub(super) fn replace_disk(&mut self, node: NodeId) -> bool {
         let Some(incarnation) = self.incarnation_of(node) else { return false };
-        let groups = self.env.map.all_groups().filter(|group| group.members.contains(&node));
+        let groups = self.env.newest_map.all_groups().filter(|group| group.members.contains(&node));
         let groups: Vec<GroupId> = groups.map(|group| group.id).collect();
         for &group in &groups {
             self.send_group_request(group, GroupOperation::Replace { node, incarnation });
             self.send_group_request(group, GroupOperation::Members {});
         }
-        let replacements = &self.repairs.replacements;
+        let replacements = &self.disk_repairs.reported_members;
         if !groups.iter().all(|&group| replacements.accepts(group, node, incarnation)) {
             return false;
         }
@@ -72,23 +72,24 @@ impl World {
         // Wait until all nodes accept the new disk. If only one did and was then lost, the others would reject a voter.
         let mut others = self.nodes.values().filter(|other| other.id != node);
         others.all(|other| other.has_readmitted(node, incarnation))
-            && groups.iter().all(|&group| self.repairs.replacements.is_voter(group, node))
+            && groups.iter().all(|&group| self.disk_repairs.reported_members.is_voter(group, node))
     }
 
     /// Readmits a new disk at a random other node, which informs the rest. Returns whether that succeeded.
     fn readmit_at_any_node(&mut self, node: NodeId, incarnation: Incarnation) -> bool {
         let others: Vec<NodeId> =
             self.nodes.keys().copied().filter(|&other| other != node).collect();
-        let Some(by) = self.repairs.random.choice(others) else { return false };
+        let Some(by) = self.disk_repairs.random.choice(others) else { return false };
         self.nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(&mut self.env, node, incarnation))
     }
 
     /// Records the groups' responses to replacement requests.
     pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in node.replies.extract_if(.., |it| it.ticket & REQUEST_ID_TAG != 0) {
+            for answer in node.replies.extract_if(.., |it| it.ticket & REPLACEMENT_REQUEST_BIT != 0)
+            {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
-                    self.repairs.replacements.record_members(members);
+                    self.disk_repairs.reported_members.record_members(members);
                 }
             }
         }
@@ -97,9 +98,9 @@ impl World {
     pub(super) fn send_group_request(&mut self, group: GroupId, operation: GroupOperation) {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
-        let Some(recipient) = self.repairs.random.choice(running) else { return };
+        let Some(recipient) = self.disk_repairs.random.choice(running) else { return };
         let core = ShardMap::home_core(group, self.nodes[&recipient].core_count());
-        let ticket = REQUEST_ID_TAG | u64::from(group.0);
+        let ticket = REPLACEMENT_REQUEST_BIT | u64::from(group.0);
         self.send_input(recipient, core, Input::AdminGroup { ticket, group, operation });
     }
 }

@@ -5,7 +5,8 @@ use sunstar_placement::{GroupUsage, NodeState, RangeUsage, ShardMap, SlotRange};
 
 use crate::process::Process;
 
-/// The slots per reported range, and the number of low slots reported as large so that the nodes' sizes differ.
+/// The number of slots per range in a size report, and how many of the first slots are reported as large so that the
+/// nodes' sizes differ.
 const SLOTS_PER_RANGE: u16 = 512;
 const LARGE_SLOT_COUNT: u16 = 2_048;
 
@@ -25,7 +26,7 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
         }
     });
     let down = peers.iter().filter(|(_, peer)| !peer.up);
-    let down = down.map(|(&node, peer)| (node, now.since(peer.lost_at).0 / 1_000_000));
+    let down = down.map(|(&node, peer)| (node, now.since(peer.down_since).0 / 1_000_000));
     let (down, groups) = (down.collect(), usage.collect());
     NodeState { memory: u64::MAX, down, groups, ..NodeState::default() }
 }

@@ -39,7 +39,7 @@ use super::redis::{
     Bank, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker, RedisClient,
     ScriptClient,
 };
-use super::run_report::{CommandCounts, Failure, Limits, Report};
+use super::run_report::{CommandCounts, Failure, Report, RunOptions};
 use super::workload::UNKNOWN_WRITES_MAX;
 use super::world::{ClientEvent, World};
 
@@ -64,13 +64,13 @@ pub struct RunMonitor<'a> {
 ///
 /// # Panics
 /// If the simulated code panics. Its assertions are part of the check, so the caller should catch the panic.
-pub fn run(seed: u64, limits: &Limits, watch: &mut RunMonitor<'_>) -> Report {
+pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report {
     sunstar_lua::close_interpreters();
     if limits.lives {
         return crate::lifecycle::run_lifecycle(seed, limits, watch);
     }
     let limits =
-        &Limits { siege: limits.siege.map(|kind| kind.resolve_any(seed)), ..limits.clone() };
+        &RunOptions { siege: limits.siege.map(|kind| kind.concrete_kind(seed)), ..limits.clone() };
     let mut plan = limits
         .siege
         .map_or_else(|| RunPlan::from_seed(seed), |kind| RunPlan::for_lasting_fault(seed, kind));
@@ -96,7 +96,7 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut RunMonitor<'_>) -> Report {
 
 struct Run<'a, 'b> {
     plan: RunPlan,
-    limits: &'a Limits,
+    limits: &'a RunOptions,
     monitor: &'a mut RunMonitor<'b>,
     world: World,
     clients: VecMap<u64, Client>,
@@ -104,16 +104,16 @@ struct Run<'a, 'b> {
     collection_clients: CollectionClients,
     half_close_clients: HalfCloseClients,
     script_client: Option<ScriptClient>,
-    bank: Bank,
+    bank_workload: Bank,
     pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
     next_load_report_at: Time,
     next_state_report_at: Time,
-    /// The mean pause of the bank workload's clients, during the phase in which only they are active.
+    /// The mean pause in µs that paces the bank-transfer and pipeline clients; set only in the commit delay phase.
     bank_pause_us: Option<u64>,
     tester: LimitTester,
     observations: Observations,
-    /// The number of the next client. Zero is reserved for the run itself.
+    /// The ID for the next simulated client. Zero is reserved for the simulation driver.
     next_client: u64,
     /// Whether clients generate commands, and ended clients are replaced.
     is_load_on: bool,
@@ -122,7 +122,7 @@ struct Run<'a, 'b> {
     records_counted: usize,
     /// The number of writes of unknown outcome, by key.
     unknown_writes: BTreeMap<Vec<u8>, usize>,
-    /// The generator for the clients' lifetimes and seeds.
+    /// The RNG that picks the simulated clients' lifetimes and seeds.
     random: fastrand::Rng,
     faults_stopped_at: Time,
     /// The injector of the lasting fault, while that fault is active.
@@ -134,7 +134,7 @@ const RUN_TIMER: u64 = 0;
 
 const LIMIT_TEST_CLIENT: u64 = 1;
 
-/// The end time of clients that only the run itself terminates.
+/// A time that is never reached: the exit time of clients that run until the simulation stops them.
 const NEVER: Time = Time(u64::MAX / 2);
 
 /// How often the run checks and replaces its clients.
@@ -144,12 +144,19 @@ const ROUND_INTERVAL: Micros = Micros::from_millis(200);
 const ELECTION_TIMEOUTS_MAX: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
-    fn new(seed: u64, plan: RunPlan, limits: &'a Limits, monitor: &'a mut RunMonitor<'b>) -> Self {
+    fn new(
+        seed: u64,
+        plan: RunPlan,
+        limits: &'a RunOptions,
+        monitor: &'a mut RunMonitor<'b>,
+    ) -> Self {
         let mut world = World::new(seed, plan.spec.clone());
         world.env.gateway_config = plan.gateway_config;
         world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
-        world.track_slots(plan.workload.keys().chain(plan.redis_workload.keys()).map(Slot::of_key));
-        world.track_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
+        world.register_used_slots(
+            plan.workload.keys().chain(plan.redis_workload.keys()).map(Slot::of_key),
+        );
+        world.register_used_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
@@ -170,7 +177,7 @@ impl<'a, 'b> Run<'a, 'b> {
             collection_clients: CollectionClients::default(),
             half_close_clients: HalfCloseClients::default(),
             script_client: None,
-            bank: Bank::default(),
+            bank_workload: Bank::default(),
             pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
             next_load_report_at: Time(0),
@@ -200,11 +207,11 @@ impl<'a, 'b> Run<'a, 'b> {
             return self.check_history();
         }
         self.check_hashes()?;
-        self.delete_filler()?;
+        self.free_filled_memory()?;
         self.check_liveness()?;
         self.drain_clients()?;
         self.await_convergence()?;
-        self.check_voters()?;
+        self.await_expected_voters()?;
         self.check_redis_liveness()?;
         self.run_commit_delay_phase()?;
         self.audit_retrying_clients()?;
@@ -216,7 +223,7 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn run_fault_phase(&mut self) -> Result<(), Failure> {
-        let faults_end = Time(self.plan.fault_time.0);
+        let faults_end = Time(self.plan.fault_duration.0);
         let faults = self.limits.faults_until.map_or(faults_end, |it| Time(it.0).min(faults_end));
         self.is_load_on = true;
         if let Some(changes) = self.limits.map_changes {
@@ -261,7 +268,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 self.check_availability()?;
             }
             self.maintain_clients()?;
-            self.drive_trials()?;
+            self.drive_limit_tests()?;
             self.check_memory_bound()?;
             self.notify_monitor();
         }
@@ -348,10 +355,10 @@ impl<'a, 'b> Run<'a, 'b> {
         Err(self.failure("a command has no outcome long after its deadline", format!("{begun:?}")))
     }
 
-    /// Returns the longest that a command may take. One that is resent to another group or in another session may wait
-    /// along with later commands.
+    /// Returns the time within which every command must have an outcome. It exceeds the client's timeout, because a
+    /// command resent to another group or in another session may wait along with later commands.
     fn command_time_max(&self) -> Micros {
-        let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let bound = self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
         Micros(2 * self.plan.client_options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
     }
 
@@ -382,7 +389,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    fn election_timeouts(&self, count: u64) -> Micros {
+    fn n_election_timeouts(&self, count: u64) -> Micros {
         Micros(count * self.plan.spec.election_timeout.0)
     }
 
@@ -409,7 +416,7 @@ impl<'a, 'b> Run<'a, 'b> {
                 Outcome::Unknown { .. } => commands.unknown += 1,
             }
         }
-        let events = self.observations.event_counts.iter();
+        let events = self.observations.coverage_counts.iter();
         Report {
             seed,
             shape: self.plan.to_string(),
@@ -432,13 +439,14 @@ fn counts_by_name(counts: &FaultCounts) -> BTreeMap<String, u64> {
     nonzero.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
 }
 
-/// Returns when injected commit delays end; 0 in lasting-fault and map-churn runs, or without one-way partitions.
-fn commit_delays_end(plan: &RunPlan, limits: &Limits) -> Time {
+/// Returns when the simulation stops delaying transaction commits. Returns 0 (no delays) in runs with a lasting fault,
+/// with constant shard map changes, or without one-way partitions.
+fn commit_delays_end(plan: &RunPlan, limits: &RunOptions) -> Time {
     let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none();
     if !has_random_faults || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }
-    Time(limits.faults_until.map_or(plan.fault_time, |until| until.min(plan.fault_time)).0)
+    Time(limits.faults_until.map_or(plan.fault_duration, |until| until.min(plan.fault_duration)).0)
 }
 
 /// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.
@@ -446,7 +454,7 @@ pub fn has_cross_group_txns(seed: u64) -> bool {
     let RunPlan { gateway_config, spec, upgrade_after, .. } = RunPlan::from_seed(seed);
     gateway_config.is_some_and(|it| it.forwards_commands)
         && spec.groups > 1
-        && !spec.gathers_slots
+        && !spec.concentrates_slots
         && upgrade_after.is_none()
 }
 

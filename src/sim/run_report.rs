@@ -13,7 +13,7 @@ use super::lasting_fault::LastingFault;
 /// A run with the same seed and the same limits is the same run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of `--limits`")]
-pub struct Limits {
+pub struct RunOptions {
     /// The time after which no more faults are injected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub faults_until: Option<Micros>,
@@ -32,7 +32,7 @@ pub struct Limits {
     /// Simulates six nodes in three zones, with automatic repair and balancing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supervised: bool,
-    /// Sets the number of groups. Redis clients use keys in all of them.
+    /// Overrides the simulated cluster's number of groups. Redis clients then use keys in every group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<u32>,
     /// Simulates years of operator actions on two clusters, instead of random faults.
@@ -98,8 +98,8 @@ pub struct Failure {
     pub detail: String,
 }
 
-impl Limits {
-    /// Whether no option is set.
+impl RunOptions {
+    /// Whether all of these simulation options have their default values.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
@@ -113,7 +113,7 @@ impl fmt::Display for Failure {
     }
 }
 
-impl fmt::Display for Limits {
+impl fmt::Display for RunOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         for (what, until) in [("fault", self.faults_until), ("command", self.commands_until)] {
@@ -154,17 +154,17 @@ mod tests {
 
     #[test]
     fn limits_are_displayed_readably() {
-        assert_eq!(Limits::default().to_string(), "all of it");
-        let wide = Limits { spreading: true, groups: Some(12), ..Limits::default() };
+        assert_eq!(RunOptions::default().to_string(), "all of it");
+        let wide = RunOptions { spreading: true, groups: Some(12), ..RunOptions::default() };
         assert_eq!(wide.to_string(), "spreading; 12 groups");
-        let limits = Limits {
+        let limits = RunOptions {
             faults_until: Some(Micros(1_500_000)),
             without: ["pause", "crash"].map(str::to_owned).into(),
-            ..Limits::default()
+            ..RunOptions::default()
         };
         assert_eq!(limits.to_string(), "no fault after 1.500000 s; without crash, pause");
         let text = serde_json::to_string(&limits).expect("plain");
         assert_eq!(text, r#"{"faults_until":1500000,"without":["crash","pause"]}"#);
-        assert_eq!(serde_json::from_str::<Limits>(&text).expect("its own"), limits);
+        assert_eq!(serde_json::from_str::<RunOptions>(&text).expect("its own"), limits);
     }
 }

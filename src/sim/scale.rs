@@ -6,11 +6,11 @@
 mod load;
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_placement::{NodeState, Overrides};
+use sunstar_placement::{NodeState, PolicyOverrides};
 use sunstar_reactor::{MasterRequest, PlacementOperation};
 
 use self::load::LoadGenerator;
-use crate::cluster_spec::Spec;
+use crate::cluster_spec::ClusterSpec;
 use crate::faults::Fault;
 use crate::gateway::GatewayConfig;
 use crate::hardware::Hardware;
@@ -22,13 +22,13 @@ use crate::world::World;
 const ROUND_INTERVAL: Micros = Micros::from_millis(20);
 
 /// How many rounds pass between two checks of whether a phase is over.
-const ROUNDS_PER_CHECK: usize = 10;
+const ROUNDS_PER_PHASE_CHECK: usize = 10;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 
 const PHASE_TIMEOUT: Micros = Micros::from_secs(60);
 
-/// The timer ID that ends each round. Clients use the other IDs.
+/// The ID of the timer that wakes the simulation's main loop. Clients use the other IDs.
 const ROUND_TIMER: u64 = 0;
 
 /// The measured costs of one phase of a run.
@@ -40,7 +40,7 @@ pub struct PhaseCosts {
     /// The bytes that all nodes received from their peers.
     pub traffic: u64,
     /// The most messages that one node received from its peers.
-    pub messages: u64,
+    pub peak_node_messages: u64,
     /// The most sockets that one node had at the end.
     pub sockets: usize,
     /// The snapshot transfers started to all nodes, excluding the shard master's.
@@ -57,22 +57,22 @@ pub struct PhaseCosts {
 /// A phase panics if it does not end within a simulated minute, or if an invariant is violated.
 pub struct ScaleRun {
     world: World,
-    load: LoadGenerator,
+    load_generator: LoadGenerator,
     next_report_at: Time,
 }
 
-impl Spec {
+impl ClusterSpec {
     /// Returns a cluster with the server's defaults: one group per core, slots kept together, and automatic repair.
-    pub fn cloud(nodes: u16, cores: u16) -> Self {
+    pub fn production_like(nodes: u16, cores: u16) -> Self {
         Self {
             cores: vec![cores; nodes.into()],
-            gathers_slots: true,
-            is_supervised: true,
+            concentrates_slots: true,
+            has_auto_repair: true,
             segment_bytes: 4 << 20,
             live_segments_max: 4,
             entries_memory_max: 1 << 20,
             memory_max: 200 << 30,
-            chunk_bytes: 64 << 10,
+            migration_chunk_bytes: 64 << 10,
             free_disk_bytes: 1 << 40,
             hardware: Some(Hardware::CLOUD),
             ..Self::small(nodes.into(), u32::from(nodes) * u32::from(cores))
@@ -82,17 +82,17 @@ impl Spec {
 
 impl ScaleRun {
     /// Starts a cluster, and writes `keys` keys with values of `value_bytes`.
-    pub fn new(seed: u64, spec: Spec, keys: u64, value_bytes: usize) -> Self {
+    pub fn new(seed: u64, spec: ClusterSpec, keys: u64, value_bytes: usize) -> Self {
         let mut world = World::new(seed, spec);
         world.env.gateway_config =
             Some(GatewayConfig { forwards_commands: true, timeout: Micros::from_secs(4) });
-        let load = LoadGenerator::new(&world, seed, keys, value_bytes);
-        let mut scale = Self { world, load, next_report_at: Time(0) };
+        let load_generator = LoadGenerator::new(&world, seed, keys, value_bytes);
+        let mut scale = Self { world, load_generator, next_report_at: Time(0) };
         scale.run_phase("the first start", |it| {
             it.world.is_caught_up() && it.world.map().owning_groups().len() == 1
         });
-        scale.load.fill();
-        scale.run_phase("filling", |it| it.load.is_filled());
+        scale.load_generator.start_writing_all_keys();
+        scale.run_phase("filling", |it| it.load_generator.has_sent_all_keys());
         scale
     }
 
@@ -131,74 +131,79 @@ impl ScaleRun {
         self.run_phase("a restart", |it| it.world.is_caught_up())
     }
 
-    /// Keeps a node down until the log entries that it needs are discarded. It then catches up through a link of this
-    /// speed, while the clients overwrite keys at half that speed.
+    /// Keeps a node down until the log entries that it needs are discarded. It then catches up through a link of
+    /// `link_bytes_per_us`, while the clients overwrite keys at half that speed.
     pub fn catch_up_node(&mut self, node: NodeId, link_bytes_per_us: u64) -> PhaseCosts {
         self.world.kill(node);
         for _ in 0..3 {
-            self.load.fill();
-            self.run_phase("overwriting", |it| it.load.is_filled());
+            self.load_generator.start_writing_all_keys();
+            self.run_phase("overwriting", |it| it.load_generator.has_sent_all_keys());
         }
         self.world.env.network.limit_bandwidth(node, link_bytes_per_us);
         self.world.restart_in(ROUND_INTERVAL, node);
-        self.load.bytes_per_round = link_bytes_per_us * ROUND_INTERVAL.0 / 2;
+        self.load_generator.bytes_per_round = link_bytes_per_us * ROUND_INTERVAL.0 / 2;
         let costs = self.run_phase("catching up", |it| it.world.is_caught_up());
-        self.load.bytes_per_round = 0;
+        self.load_generator.bytes_per_round = 0;
         costs
     }
 
     /// Reads every key, and checks the history of the whole run.
     pub fn verify_history(mut self) {
-        self.load.read_all(&mut self.world);
-        assert_eq!(self.run_phase("the last reads", |it| it.load.is_idle()).failed_commands, 0);
-        self.load.check_history();
+        self.load_generator.read_all(&mut self.world);
+        assert_eq!(
+            self.run_phase("the last reads", |it| it.load_generator.is_idle()).failed_commands,
+            0
+        );
+        self.load_generator.check_history();
     }
 
     fn run_phase(&mut self, phase: &str, is_over: impl Fn(&mut Self) -> bool) -> PhaseCosts {
         let began = self.world.now();
         let has_ended = loop {
-            (0..ROUNDS_PER_CHECK).for_each(|_| self.run_round());
+            (0..ROUNDS_PER_PHASE_CHECK).for_each(|_| self.run_round());
             let has_ended = is_over(self);
             if has_ended || self.world.now().since(began) >= PHASE_TIMEOUT {
                 break has_ended;
             }
         };
-        let costs = PhaseCosts { duration: self.world.now().since(began), ..self.take_counts() };
+        let costs =
+            PhaseCosts { duration: self.world.now().since(began), ..self.take_phase_costs() };
         assert!(has_ended, "{phase} does not end: {costs:?}, {:?}", self.world.lagging_member());
         costs
     }
 
     fn run_round(&mut self) {
         let end = self.world.now() + ROUND_INTERVAL;
-        self.load.begin_round(&mut self.world);
+        self.load_generator.begin_round(&mut self.world);
         self.world.set_timer(ROUND_TIMER, end);
         while self.world.now() < end {
             if let Some(event) = self.world.step() {
-                self.load.handle(event, &mut self.world);
+                self.load_generator.handle(event, &mut self.world);
             }
         }
         if self.next_report_at <= end {
             self.next_report_at = end + REPORT_INTERVAL;
-            let map = self.world.env.map.clone();
+            let map = self.world.env.newest_map.clone();
             self.world.send_reports(|process, now| {
-                let flags = Overrides { replace_after_s: Some(3), ..Overrides::default() };
+                let flags =
+                    PolicyOverrides { replace_after_s: Some(3), ..PolicyOverrides::default() };
                 let state = NodeState { flags, ..reports::node_report(process, &map, now) };
                 MasterRequest::State { node: process.node, state: Box::new(state) }
             });
         }
     }
 
-    fn take_counts(&mut self) -> PhaseCosts {
-        let (failed_commands, latency_max) = self.load.take_counts();
+    fn take_phase_costs(&mut self) -> PhaseCosts {
+        let (failed_commands, latency_max) = self.load_generator.take_failures_and_latency();
         let mut costs = PhaseCosts { failed_commands, latency_max, ..PhaseCosts::default() };
         for process in self.world.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
             let mut messages = 0;
-            for meter in process.input_meters() {
-                messages += std::mem::take(&mut meter.messages);
-                costs.traffic += std::mem::take(&mut meter.bytes);
-                costs.snapshot_transfers += std::mem::take(&mut meter.snapshots).len();
+            for meter in process.traffic_meters() {
+                messages += std::mem::take(&mut meter.received_messages);
+                costs.traffic += std::mem::take(&mut meter.received_bytes);
+                costs.snapshot_transfers += std::mem::take(&mut meter.snapshot_transfers).len();
             }
-            costs.messages = costs.messages.max(messages);
+            costs.peak_node_messages = costs.peak_node_messages.max(messages);
             costs.sockets = costs.sockets.max(process.sockets.len());
         }
         costs

@@ -9,16 +9,16 @@
 
 use sunstar_base::Micros;
 
-use super::run_report::{Limits, Report};
+use super::run_report::{Report, RunOptions};
 
 /// The smallest failing run that was found.
 #[derive(Clone, Debug)]
 pub struct MinimizedRun {
-    /// The limits that reproduce the minimized run.
-    pub limits: Limits,
+    /// The simulation options that reproduce the failure in its minimized form.
+    pub limits: RunOptions,
     /// The report of the minimized run.
     pub report: Report,
-    /// The number of runs that the search took.
+    /// The number of simulation runs spent on minimizing the failure.
     pub attempts: u32,
 }
 
@@ -31,10 +31,10 @@ pub struct MinimizedRun {
 pub fn shrink(
     failed: Report,
     attempts_max: u32,
-    run_simulation: &mut dyn FnMut(&Limits) -> Option<Report>,
+    run_simulation: &mut dyn FnMut(&RunOptions) -> Option<Report>,
 ) -> MinimizedRun {
     assert!(failed.failure.is_some(), "seed {} did not fail", failed.seed);
-    let smallest_run = MinimizedRun { limits: Limits::default(), report: failed, attempts: 0 };
+    let smallest_run = MinimizedRun { limits: RunOptions::default(), report: failed, attempts: 0 };
     let mut search = Shrinker { smallest_run, attempts_max, run_simulation };
     search.stop_faults_earlier();
     search.remove_fault_kinds();
@@ -45,15 +45,15 @@ pub fn shrink(
 struct Shrinker<'a> {
     smallest_run: MinimizedRun,
     attempts_max: u32,
-    run_simulation: &'a mut dyn FnMut(&Limits) -> Option<Report>,
+    run_simulation: &'a mut dyn FnMut(&RunOptions) -> Option<Report>,
 }
 
-/// The resolution at which bisecting the end of the faults stops.
+/// The precision of the binary search for the shortest fault injection period that still reproduces a failure.
 const BISECT_RESOLUTION: Micros = Micros::from_millis(100);
 
 impl Shrinker<'_> {
     /// Whether the run still fails within `limits`. If so, records it as the smallest so far.
-    fn fails_within(&mut self, limits: Limits) -> bool {
+    fn still_fails_with(&mut self, limits: RunOptions) -> bool {
         if self.smallest_run.attempts >= self.attempts_max {
             return false;
         }
@@ -79,8 +79,9 @@ impl Shrinker<'_> {
             && self.smallest_run.attempts < self.attempts_max
         {
             let middle = Micros(passing.0 + (failing.0 - passing.0) / 2);
-            let limits = Limits { faults_until: Some(middle), ..self.smallest_run.limits.clone() };
-            if self.fails_within(limits) {
+            let limits =
+                RunOptions { faults_until: Some(middle), ..self.smallest_run.limits.clone() };
+            if self.still_fails_with(limits) {
                 failing = middle;
             } else {
                 passing = middle;
@@ -94,7 +95,7 @@ impl Shrinker<'_> {
         for kind in kinds {
             let mut limits = self.smallest_run.limits.clone();
             if limits.without.insert(kind) {
-                self.fails_within(limits);
+                self.still_fails_with(limits);
             }
         }
     }
@@ -106,7 +107,7 @@ mod tests {
     use crate::run_report::Failure;
 
     /// Fakes a run that fails if network partitions and crashes both continue for at least three seconds.
-    fn fake_run(limits: &Limits) -> Report {
+    fn fake_run(limits: &RunOptions) -> Report {
         let until = limits.faults_until.unwrap_or(Micros::from_secs(8)).min(Micros::from_secs(8));
         let happens = |kind: &&str| !limits.without.contains(*kind);
         let kinds: Vec<&str> = ["crash", "cut", "pause"].into_iter().filter(happens).collect();
@@ -123,7 +124,7 @@ mod tests {
     #[test]
     fn irrelevant_faults_are_removed() {
         let smallest =
-            shrink(fake_run(&Limits::default()), 100, &mut |limits| Some(fake_run(limits)));
+            shrink(fake_run(&RunOptions::default()), 100, &mut |limits| Some(fake_run(limits)));
         let until = smallest.limits.faults_until.expect("found").0;
         assert!((3_000_000..=3_100_000).contains(&until), "{until}");
         assert_eq!(smallest.limits.without, ["pause".to_owned()].into());
@@ -133,14 +134,14 @@ mod tests {
 
     #[test]
     fn attempts_are_bounded() {
-        let failed = fake_run(&Limits::default());
+        let failed = fake_run(&RunOptions::default());
         assert_eq!(shrink(failed, 3, &mut |limits| Some(fake_run(limits))).attempts, 3);
     }
 
     #[test]
     fn the_best_result_is_kept_when_time_runs_out() {
         let (mut runs, mut refusals) = (0, 0);
-        let smallest = shrink(fake_run(&Limits::default()), 100, &mut |limits| {
+        let smallest = shrink(fake_run(&RunOptions::default()), 100, &mut |limits| {
             runs += 1;
             refusals += u32::from(runs > 2);
             (runs <= 2).then(|| fake_run(limits))

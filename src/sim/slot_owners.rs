@@ -16,8 +16,8 @@ use sunstar_base::{GroupId, Index, Micros, SLOT_COUNT, Slot, SlotSet, Time};
 /// The group that serves each slot, according to each group's newest state.
 #[derive(Debug)]
 pub(super) struct SlotOwners {
-    /// Each group's highest observed applied index, and the slots that it served there.
-    newest_states: VecMap<GroupId, (Index, SlotSet)>,
+    /// Each group's highest observed applied index, and the slots that the group served at that index.
+    served_by_group: VecMap<GroupId, (Index, SlotSet)>,
     /// The serving group of each slot, if any.
     by_slot: Vec<Option<GroupId>>,
     move_count: u64,
@@ -30,7 +30,7 @@ impl Default for SlotOwners {
     fn default() -> Self {
         let slots = usize::from(SLOT_COUNT);
         Self {
-            newest_states: VecMap::new(),
+            served_by_group: VecMap::new(),
             by_slot: vec![None; slots],
             move_count: 0,
             unserved_slots: BTreeMap::new(),
@@ -45,7 +45,7 @@ impl SlotOwners {
     /// # Panics
     /// If another group serves one of the slots.
     pub(super) fn observe(&mut self, now: Time, group: GroupId, applied: Index, served: &SlotSet) {
-        let known = self.newest_states.entry(group).or_default();
+        let known = self.served_by_group.entry(group).or_default();
         if applied <= known.0 {
             return;
         }
@@ -83,7 +83,7 @@ impl SlotOwners {
     }
 
     pub(super) fn served_slots(&self, group: GroupId) -> Option<&SlotSet> {
-        self.newest_states.get(&group).map(|(_, served)| served)
+        self.served_by_group.get(&group).map(|(_, served)| served)
     }
 
     pub(super) const fn move_count(&self) -> u64 {

@@ -20,7 +20,7 @@ use super::process::Process;
 #[derive(Debug)]
 pub(super) struct Socket {
     side: Side,
-    role: Role,
+    role: SocketRole,
     /// The core that reads the socket; `None` while it is being handed over.
     core: Option<CoreId>,
     /// The bytes received but not yet handled.
@@ -30,7 +30,7 @@ pub(super) struct Socket {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum SocketRole {
     /// A native client before its handshake.
     Greeting,
     Client,
@@ -43,7 +43,7 @@ pub(super) enum Role {
 }
 
 impl Socket {
-    fn new(side: Side, role: Role, core: Option<CoreId>) -> Self {
+    fn new(side: Side, role: SocketRole, core: Option<CoreId>) -> Self {
         Self { side, role, core, input: AlignedBuf::new(), has_ended: false }
     }
 }
@@ -53,9 +53,9 @@ impl Process {
     pub(super) fn accept(&mut self, env: &mut Environment, wire: WireId, port: Port) {
         let any = CoreId(env.random.u16(0..self.core_count()));
         let (core, role) = match port {
-            Port::Client => (any, Role::Greeting),
-            Port::Redis => (any, Role::Redis),
-            Port::Peer => (CoreId(0), Role::Peering),
+            Port::Client => (any, SocketRole::Greeting),
+            Port::Redis => (any, SocketRole::Redis),
+            Port::Peer => (CoreId(0), SocketRole::Peering),
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
         self.send(env, wire, Packet::Accepted);
@@ -67,9 +67,9 @@ impl Process {
         env: &mut Environment,
         core: CoreId,
         address: &str,
-        role: Role,
+        role: SocketRole,
     ) -> WireId {
-        let wire = env.open(self.node, address);
+        let wire = env.open_connection(self.node, address);
         self.sockets.insert(wire, Socket::new(Side::Caller, role, Some(core)));
         wire
     }
@@ -96,18 +96,18 @@ impl Process {
         let role = socket.role;
         let own = self.core(core);
         match role {
-            Role::Greeting => own.handshake_deadlines.begin(io.now, wire),
-            Role::Client => {
+            SocketRole::Greeting => own.handshake_deadlines.start_handshake(io.now, wire),
+            SocketRole::Client => {
                 let reply = own.peering.client_reply(core, None);
                 self.send_bytes(io.env, wire, &reply);
             }
-            Role::Redis => {
+            SocketRole::Redis => {
                 let addresses = (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS);
                 own.transport().gateway.on_connect(socket_id(wire), addresses, 0, io.now);
             }
-            Role::Forward(_) => unreachable!("it stays on the core that dialled"),
-            Role::Peering => own.peering.handle_accept(io.now, wire),
-            Role::LinkIn(from) => own.peering.add_inbound_link(io.now, wire, from),
+            SocketRole::Forward(_) => unreachable!("it stays on the core that dialled"),
+            SocketRole::Peering => own.peering.handle_accept(io.now, wire),
+            SocketRole::LinkIn(from) => own.peering.add_inbound_link(io.now, wire, from),
         }
         self.pump_peering(core, io);
         self.read(core, io, wire);
@@ -125,7 +125,7 @@ impl Process {
                 Ok(0) => break,
                 Ok(count) => taken += count,
                 Err(ending) => {
-                    let is_client = matches!(role, Role::Greeting | Role::Client);
+                    let is_client = matches!(role, SocketRole::Greeting | SocketRole::Client);
                     assert!(is_client, "{} cannot read another node: {ending}", self.node);
                     return self.close(core, io, wire);
                 }
@@ -137,56 +137,56 @@ impl Process {
         if !socket.has_ended || socket.core != Some(core) {
             return;
         }
-        if socket.role == Role::Redis {
+        if socket.role == SocketRole::Redis {
             self.core(core).transport().gateway.input_ended(socket_id(wire), io.now);
         } else {
             self.close(core, io, wire);
         }
     }
 
-    /// Handles received bytes, and returns how many: all for a gateway, otherwise one whole frame or none.
+    /// Handles received bytes, and returns how many it consumed: all for a gateway, otherwise one whole frame or none.
     fn handle_bytes(
         &mut self,
         core: CoreId,
         io: &mut IoContext<'_>,
         wire: WireId,
-        role: Role,
+        role: SocketRole,
         bytes: &[u8],
     ) -> Result<usize, Ending> {
         let own = self.core(core);
         let body_max = match role {
-            Role::Redis => {
+            SocketRole::Redis => {
                 own.transport().gateway.on_input(socket_id(wire), bytes, io.now);
                 return Ok(bytes.len());
             }
-            Role::Forward(connection) => {
-                own.transport().received(connection, bytes, io.now);
+            SocketRole::Forward(connection) => {
+                own.transport().on_remote_bytes(connection, bytes, io.now);
                 return Ok(bytes.len());
             }
-            Role::Greeting => HANDSHAKE_BODY_MAX,
-            Role::Client => CLIENT_FRAME_BODY_MAX,
-            Role::Peering => own.peering.body_max(wire),
-            Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
+            SocketRole::Greeting => HANDSHAKE_BODY_MAX,
+            SocketRole::Client => CLIENT_FRAME_BODY_MAX,
+            SocketRole::Peering => own.peering.body_max(wire),
+            SocketRole::LinkIn(_) => PEER_FRAME_BODY_MAX,
         };
         let scanned = scan_frame(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
         let FrameScan::Frame(frame) = scanned else { return Ok(0) };
         match role {
-            Role::Redis | Role::Forward(_) => unreachable!("handled above"),
-            Role::Greeting => self.handle_handshake(core, io, wire, &frame)?,
-            Role::Client => {
+            SocketRole::Redis | SocketRole::Forward(_) => unreachable!("handled above"),
+            SocketRole::Greeting => self.handle_handshake(core, io, wire, &frame)?,
+            SocketRole::Client => {
                 check_request(&frame)?;
                 let connection = socket_id(wire);
                 own.step(io.now, Input::ClientFrame { connection, frame: frame.bytes });
             }
-            Role::LinkIn(from) => {
+            SocketRole::LinkIn(from) => {
                 check_batch(&frame)?;
                 own.step(io.now, Input::PeerFrame { from, frame: frame.bytes });
             }
-            Role::Peering => {
+            SocketRole::Peering => {
                 let inbound = own.peering.on_frame(io.clocks(), wire, &frame, io.disk);
                 self.pump_peering(core, io);
                 if let Some(InboundLink { from, core }) = inbound {
-                    self.hand_over_socket(io.env, wire, core, Role::LinkIn(from));
+                    self.hand_over_socket(io.env, wire, core, SocketRole::LinkIn(from));
                 }
             }
         }
@@ -206,11 +206,17 @@ impl Process {
             let reply = peering.client_reply(core, Some(refusal.clone()));
             self.send_bytes(io.env, wire, &reply);
         }
-        self.hand_over_socket(io.env, wire, home?, Role::Client);
+        self.hand_over_socket(io.env, wire, home?, SocketRole::Client);
         Ok(())
     }
 
-    fn hand_over_socket(&mut self, env: &mut Environment, wire: WireId, to: CoreId, role: Role) {
+    fn hand_over_socket(
+        &mut self,
+        env: &mut Environment,
+        wire: WireId,
+        to: CoreId,
+        role: SocketRole,
+    ) {
         let socket = self.sockets.get_mut(&wire).expect("it was just admitted");
         (socket.core, socket.role) = (None, role);
         env.send_to_core(self.address(to), InboxItem::Socket(wire));
@@ -219,7 +225,8 @@ impl Process {
     /// Closes the clients that did not finish their handshake in time.
     pub(super) fn expire_handshakes(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         while let Some(wire) = self.core(core).handshake_deadlines.pop_due(io.now) {
-            if self.socket_of(core, wire).is_some_and(|socket| socket.role == Role::Greeting) {
+            if self.socket_of(core, wire).is_some_and(|socket| socket.role == SocketRole::Greeting)
+            {
                 self.close(core, io, wire);
             }
         }
@@ -230,11 +237,13 @@ impl Process {
         let Some(role) = self.drop_socket(io.env, wire) else { return };
         let own = self.core(core);
         match role {
-            Role::Greeting => {}
-            Role::Redis => own.transport().gateway.on_close(socket_id(wire)),
-            Role::Forward(connection) => own.transport().link_closed(connection, io.now),
-            Role::Client => own.step(io.now, Input::ClientClosed { connection: socket_id(wire) }),
-            Role::Peering | Role::LinkIn(_) => {
+            SocketRole::Greeting => {}
+            SocketRole::Redis => own.transport().gateway.on_close(socket_id(wire)),
+            SocketRole::Forward(connection) => own.transport().link_closed(connection, io.now),
+            SocketRole::Client => {
+                own.step(io.now, Input::ClientClosed { connection: socket_id(wire) });
+            }
+            SocketRole::Peering | SocketRole::LinkIn(_) => {
                 own.peering.handle_close(io.now, wire);
                 self.pump_peering(core, io);
             }
@@ -242,7 +251,11 @@ impl Process {
     }
 
     /// Closes a socket without notifying the component that used it.
-    pub(super) fn drop_socket(&mut self, env: &mut Environment, wire: WireId) -> Option<Role> {
+    pub(super) fn drop_socket(
+        &mut self,
+        env: &mut Environment,
+        wire: WireId,
+    ) -> Option<SocketRole> {
         let socket = self.sockets.remove(&wire)?;
         env.close(wire, socket.side);
         Some(socket.role)

@@ -28,23 +28,25 @@ const DISK_LOSS_INTERVAL: Micros = Micros::from_millis(700);
 /// The odds that a node under repair also loses its replacement disk.
 const SECOND_LOSS_ONE_IN: u32 = 4;
 
-/// The per-second odds (1 in N) of a remount: while a group has removed a disk that peers still accept, and otherwise.
+/// The odds per second (one in N) that a lost volume is remounted. The first value applies while a group has dropped
+/// the volume but peers still accept it, and the second otherwise.
 const REMOUNT_ONE_IN: (u32, u32) = (2, 8);
 
 /// Operators' membership changes, which may leave a group with too few voters to survive a disk loss.
 const MANUAL_MEMBER_CHANGES: [Fault; 4] =
     [Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain];
 
-/// The volume that is not mounted, if any.
+/// The state of the lost-volume fault: the node's disk that is currently unmounted, if any.
 #[derive(Debug, Default)]
 pub(super) struct VolumeLoss {
     unmounted: Option<(NodeId, Incarnation, UnmountedDisk)>,
 }
 
 impl World {
-    /// Enables disk losses that no operator repairs, unless the run changes members manually. Call before faults start.
+    /// Enables disk losses that the cluster must repair without an operator, unless the simulation also changes group
+    /// members manually. Call before fault injection starts.
     pub(super) fn enable_unattended_disk_loss(&mut self, without: &BTreeSet<String>) {
-        self.repairs.volumes = Some(VolumeLoss::default());
+        self.disk_repairs.volume_loss = Some(VolumeLoss::default());
         for &fault in DATA_LOSS_FAULTS {
             self.fault_mix.disable(fault);
         }
@@ -56,42 +58,43 @@ impl World {
 
     /// Gives a node a blank disk if the cluster can tolerate that. Its original disk may be remounted later.
     pub(super) fn detach_volume(&mut self, id: NodeId) {
-        let is_damaged = self.repairs.tracker.damage_of(id).is_some();
+        let is_damaged = self.disk_repairs.tracker.damage_of(id).is_some();
         let is_allowed = if is_damaged {
-            self.repairs.random.u32(..SECOND_LOSS_ONE_IN) == 0
+            self.disk_repairs.random.u32(..SECOND_LOSS_ONE_IN) == 0
         } else {
-            self.survives_loss()
+            self.survives_disk_loss()
         };
         let Some(incarnation) = self.incarnation_of(id).filter(|_| is_allowed) else { return };
         self.lose_power(id);
         self.fault_counts.increment(Fault::DiskLost);
         self.env.trace.log(self.env.now, || format!("{id} loses its disk {incarnation}"));
-        if !is_damaged && self.repairs.random.u32(..4) > 0 {
+        if !is_damaged && self.disk_repairs.random.u32(..4) > 0 {
             let unmounted = Some((id, incarnation, self.node_mut(id).unmount()));
-            self.repairs.volumes = Some(VolumeLoss { unmounted });
+            self.disk_repairs.volume_loss = Some(VolumeLoss { unmounted });
         }
         self.lose_disk(id);
     }
 
-    /// Randomly remounts the detached volume, and returns the repair stage at that moment. Called once per second.
+    /// Randomly remounts a node's lost volume, and returns how far its replacement had got. Called once per second.
     pub(super) fn maybe_remount(&mut self) -> Option<&'static str> {
-        let (id, incarnation, volume) = self.repairs.volumes.as_mut()?.unmounted.take()?;
+        let (id, incarnation, volume) = self.disk_repairs.volume_loss.as_mut()?.unmounted.take()?;
         if !self.fault_mix.is_active {
             return None;
         }
         let names_another =
             |it: &GroupMembers| it.incarnations.get(&id).is_some_and(|&it| it != incarnation);
-        let is_out = self.leader_views().values().any(names_another);
+        let is_out = self.leader_memberships().values().any(names_another);
         let is_accepted = self.is_disk_accepted(id, incarnation);
         let odds = if is_out && is_accepted { REMOUNT_ONE_IN.0 } else { REMOUNT_ONE_IN.1 };
-        if self.repairs.random.u32(..odds) > 0 {
-            self.repairs.volumes = Some(VolumeLoss { unmounted: Some((id, incarnation, volume)) });
+        if self.disk_repairs.random.u32(..odds) > 0 {
+            self.disk_repairs.volume_loss =
+                Some(VolumeLoss { unmounted: Some((id, incarnation, volume)) });
             return None;
         }
         self.lose_power(id);
         self.env.trace.log(self.env.now, || format!("{id} has its disk {incarnation} again"));
         self.node_mut(id).remount(volume);
-        self.repairs.replacements.clear();
+        self.disk_repairs.reported_members.clear();
         Some(match (is_accepted, is_out) {
             (true, false) => "volume returned in time",
             (true, true) => "volume returned after a group put it out",
@@ -99,8 +102,8 @@ impl World {
         })
     }
 
-    /// Runs one round of automatic readmission at node `by`, as in `io::admin::replacement`. The groups' responses are
-    /// used in the next round, so they may be stale. Returns whether `node` was readmitted.
+    /// Has node `by` try once to readmit `node` with its new disk, as in `io::admin::replacement`. The groups'
+    /// responses are used in the next attempt, so they may be stale. Returns whether `node` was readmitted.
     pub(super) fn readmit(&mut self, by: NodeId, node: NodeId) -> bool {
         let host = &self.nodes[&by];
         let Some(process) = &host.process else { return false };
@@ -112,7 +115,10 @@ impl World {
             return false;
         }
         let groups: Vec<GroupId> = peering.map().all_groups().map(|info| info.id).collect();
-        if groups.iter().all(|&group| self.repairs.replacements.accepts(group, node, incarnation)) {
+        if groups
+            .iter()
+            .all(|&group| self.disk_repairs.reported_members.accepts(group, node, incarnation))
+        {
             let Self { nodes, env, .. } = self;
             return nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(env, node, incarnation));
         }
@@ -125,7 +131,7 @@ impl World {
 
     /// Whether no volume awaits a remount, all peers accept the node's disk, and every group has its voters again.
     pub(super) fn has_node_recovered(&self, id: NodeId) -> bool {
-        self.repairs.volumes.as_ref().is_some_and(|it| it.unmounted.is_none())
+        self.disk_repairs.volume_loss.as_ref().is_some_and(|it| it.unmounted.is_none())
             && self.incarnation_of(id).is_some_and(|it| self.is_disk_accepted(id, it))
             && self.group_with_wrong_voters().is_none()
     }
@@ -133,7 +139,7 @@ impl World {
     /// Returns a group whose committed configuration, according to its leader, lacks the map's voters or their current
     /// disks.
     pub(super) fn group_with_wrong_voters(&self) -> Option<GroupId> {
-        let led = self.leader_views();
+        let led = self.leader_memberships();
         let is_as_placed = |info: &GroupInfo| {
             let Some(members) = led.get(&info.id) else { return false };
             let counts = |&node: &NodeId| match members.incarnations.get(&node) {
@@ -146,18 +152,18 @@ impl World {
                 && members.voters == info.members
                 && members.voters.iter().all(counts)
         };
-        self.env.map.all_groups().find(|info| !is_as_placed(info)).map(|info| info.id)
+        self.env.newest_map.all_groups().find(|info| !is_as_placed(info)).map(|info| info.id)
     }
 
     /// Whether the cluster could automatically repair the loss of any one disk.
-    fn survives_loss(&self) -> bool {
+    fn survives_disk_loss(&self) -> bool {
         let is_intact = |id: &NodeId| self.nodes[id].would_restart_intact(&self.env, &self.spec);
         // A node that has never seen a peer would mistake the peer's blank disk for its original one.
         let knows_all = |id: &NodeId| {
             let known = stored_incarnations(&self.nodes[id].disk);
             self.members().into_iter().all(|other| other == *id || known.known(other).is_some())
         };
-        self.repairs.no_disk_is_lost()
+        self.disk_repairs.no_disk_is_lost()
             && self.reactors().all(|it| it.cluster_version() == ClusterVersion::NEWEST)
             && self.group_with_wrong_voters().is_none()
             && self.members().iter().all(knows_all)
@@ -177,14 +183,14 @@ impl World {
     }
 
     /// Returns each group's state as seen by its leader with the highest term.
-    fn leader_views(&self) -> VecMap<GroupId, GroupMembers> {
+    fn leader_memberships(&self) -> VecMap<GroupId, GroupMembers> {
         let led = self.reactors().flat_map(Reactor::groups_led);
         let is_latest = |it: &GroupMembers| self.invariants.leader_of(it.group) == Some(it.leader);
         led.filter(is_latest).map(|members| (members.group, members)).collect()
     }
 }
 
-/// Returns the incarnation of `node` that `process` rejects, if there is exactly one.
+/// Returns the data directory ID of `node` that `process` refuses as a peer, if there is exactly one.
 pub(super) fn rejected_disk(process: &Process, now: Time, node: NodeId) -> Option<Incarnation> {
     let mut refused = process.peering().incarnations().refused(now).filter(|it| it.0 == node);
     refused.next().filter(|_| refused.next().is_none()).map(|it| it.1)

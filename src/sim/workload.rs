@@ -11,7 +11,7 @@
 //! | mixed | all of them, and numbers at the edge of what fits | every refusal a command can meet |
 //!
 //! Some commands form an atomic batch on keys of one slot. A batch appends the same token to all of its lists, so the
-//! token must end up in all or none ([`find_torn_batch`]).
+//! token must end up in all or none ([`find_non_atomic_batch`]).
 //!
 //! To add a command: a variant of `history::Operation` and an arm in [`CommandGenerator::generate`]'s families.
 
@@ -26,15 +26,15 @@ use sunstar_placement::ShardMap;
 pub(super) struct Workload {
     pub(super) clients: usize,
     /// The maximum number of commands in flight per client.
-    pub(super) outstanding_max: usize,
+    pub(super) in_flight_max: usize,
     /// The mean pause between two commands of a client, in µs.
     pub(super) pause_us: u64,
     pub(super) hot_key_percent: u32,
     pub(super) read_percent: u32,
     /// The percentage of requests that are atomic batches.
-    pub(super) batch_percent: u32,
+    pub(super) atomic_batch_percent: u32,
     /// The percentage of single operations that are sent as Redis commands, along with unrecorded writes.
-    pub(super) redis_percent: u32,
+    pub(super) redis_command_percent: u32,
     pub(super) value_bytes_max: usize,
     /// The keys; the first [`HOT_KEY_COUNT`] are the hot ones.
     keys: Vec<Key>,
@@ -51,7 +51,7 @@ const HOT_KEY_COUNT: usize = 3;
 
 const BATCH_KEYS_MAX: usize = 4;
 
-/// The suffix that marks tokens appended by a batch.
+/// The suffix that marks an appended string as written by an atomic batch, for the atomicity check.
 const BATCH_TOKEN_SUFFIX: &[u8] = b"+>";
 
 /// The size beyond which a list is only read, because the checks scan all of its bytes.
@@ -81,12 +81,12 @@ impl Workload {
         let value_bytes_max = if random.u32(0..3) == 0 { 8 << 10 } else { 200 };
         Self {
             clients: random.usize(2..8),
-            outstanding_max: random.usize(1..5),
+            in_flight_max: random.usize(1..5),
             pause_us: 1_000 << random.u32(3..8),
             hot_key_percent: random.u32(0..80),
             read_percent: random.u32(10..60),
-            batch_percent: random.u32(0..30),
-            redis_percent: random.u32(0..60),
+            atomic_batch_percent: random.u32(0..30),
+            redis_command_percent: random.u32(0..60),
             value_bytes_max,
             keys: keys_of_every_group(keys, random, map),
             retired_keys: Vec::new(),
@@ -99,14 +99,14 @@ impl Workload {
         for Key { name, .. } in self.keys.iter().take(if clients == 0 { 0 } else { 3 }) {
             for kind in [KeyKind::List, KeyKind::List, KeyKind::Register, KeyKind::Counter] {
                 let prefix = if kind == KeyKind::List { LIST_PREFIX } else { "redis" };
-                let name =
-                    [format!("{prefix}{}", keys.len()).into_bytes(), next_key_name(name)].concat();
+                let name = [format!("{prefix}{}", keys.len()).into_bytes(), next_key_in_slot(name)]
+                    .concat();
                 keys.push(Key { name, kind });
             }
         }
         Self {
             clients,
-            outstanding_max: 8,
+            in_flight_max: 8,
             pause_us,
             value_bytes_max: 40,
             keys,
@@ -128,10 +128,10 @@ impl Workload {
         })
     }
 
-    /// Replaces the key `name` with a fresh key of the same family and slot.
+    /// Replaces the key `name` with an unused key of the same `KeyKind` in the same slot.
     pub(super) fn rotate_key(&mut self, name: &[u8]) {
         if let Some(key) = self.keys.iter_mut().find(|key| key.name == name) {
-            let next = next_key_name(&key.name);
+            let next = next_key_in_slot(&key.name);
             self.retired_keys.push(std::mem::replace(&mut key.name, next));
         }
     }
@@ -162,7 +162,7 @@ fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap)
 }
 
 /// Returns a new key name with a hash tag that keeps it in the slot of `name`.
-fn next_key_name(name: &[u8]) -> Vec<u8> {
+fn next_key_in_slot(name: &[u8]) -> Vec<u8> {
     if name.contains(&b'{') { [name, b"'"].concat() } else { [b"{", name, b"}'"].concat() }
 }
 
@@ -177,7 +177,7 @@ pub(super) struct CommandGenerator {
     random: fastrand::Rng,
     /// The client's number. Every value and token includes it, so no two clients write the same bytes.
     client: u64,
-    /// The number of the next value or token; each is used once.
+    /// The counter that makes each written value or appended string unique.
     next_value: u64,
     /// The value that this client last read or wrote for each key, which a compare-and-set then expects.
     known_values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -196,7 +196,7 @@ impl CommandGenerator {
         let hot = self.random.u32(0..100) < workload.hot_key_percent;
         let among = if hot { HOT_KEY_COUNT.min(workload.keys.len()) } else { workload.keys.len() };
         let Key { name, kind } = &workload.keys[self.random.usize(0..among)];
-        if self.random.u32(0..100) < workload.batch_percent {
+        if self.random.u32(0..100) < workload.atomic_batch_percent {
             let batch = self.generate_batch(Slot::of_key(name), workload);
             if batch.len() > 1 {
                 return batch;
@@ -315,7 +315,7 @@ impl CommandGenerator {
 
 /// Finds an atomic batch whose token was appended to only some of its lists, given their final values in `held`.
 /// Returns the token and the lists that lack it.
-pub(super) fn find_torn_batch<'a>(
+pub(super) fn find_non_atomic_batch<'a>(
     records: &'a [Record],
     held: &BTreeMap<&[u8], Vec<u8>>,
 ) -> Option<(&'a [u8], Vec<&'a [u8]>)> {
@@ -342,14 +342,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::cluster_spec::Spec;
+    use crate::cluster_spec::ClusterSpec;
 
     #[test]
     fn every_group_has_a_key_and_every_command_is_generated() {
         let (mut seen, mut batches) = (BTreeSet::new(), 0);
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let map = Spec::small(3, 4).map();
+            let map = ClusterSpec::small(3, 4).map();
             let workload = Workload::random(&mut random, &map);
             let owners: BTreeSet<_> =
                 workload.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
@@ -375,7 +375,7 @@ mod tests {
     #[test]
     fn a_rotated_key_stays_in_its_slot() {
         let mut workload =
-            Workload::random(&mut fastrand::Rng::with_seed(7), &Spec::small(3, 4).map());
+            Workload::random(&mut fastrand::Rng::with_seed(7), &ClusterSpec::small(3, 4).map());
         let before: Vec<Vec<u8>> = workload.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
             let names: Vec<Vec<u8>> = workload.keys.iter().map(|key| key.name.clone()).collect();
@@ -395,7 +395,7 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let workload = Workload::random(&mut random, &Spec::small(3, 1).map());
+        let workload = Workload::random(&mut random, &ClusterSpec::small(3, 1).map());
         let mut written = BTreeSet::new();
         for client in 1..4 {
             let mut chooser = CommandGenerator::new(client, random.fork());

@@ -13,9 +13,9 @@ use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, CoreId, Micros, Node
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, Reactor};
 
-use super::client::client_of;
+use super::client::client_of_connection;
 use super::clock::NodeClock;
-use super::cluster_spec::Spec;
+use super::cluster_spec::ClusterSpec;
 use super::disk_damage::DiskRepairs;
 use super::environment::{Environment, flip_bit};
 use super::event::Event;
@@ -34,7 +34,7 @@ use super::process::Process;
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
 pub struct World {
-    pub(super) spec: Spec,
+    pub(super) spec: ClusterSpec,
     pub(super) env: Environment,
     pub(super) nodes: VecMap<NodeId, Node>,
     /// Maps the clients' connection IDs to the network's.
@@ -44,12 +44,12 @@ pub struct World {
     /// The wake-up time of each client.
     timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
-    /// The invariant checkers of the clusters that nodes bootstrap in lifecycle runs.
+    /// The invariant checker of each cluster, in lifecycle simulations, where nodes may form several clusters.
     cluster_invariants: VecMap<ClusterId, Invariants>,
     /// The counts of injected faults. The network counts packet faults separately.
     pub(super) fault_counts: FaultCounts,
     pub(super) fault_mix: FaultMix,
-    pub(super) repairs: DiskRepairs,
+    pub(super) disk_repairs: DiskRepairs,
     pub(super) map_admin: MapAdmin,
     pub(super) fault_targets: FaultTargets,
 }
@@ -87,7 +87,7 @@ impl ClientEvent {
         match *self {
             Self::Connected { connection }
             | Self::Received { connection, .. }
-            | Self::Closed { connection } => client_of(connection),
+            | Self::Closed { connection } => client_of_connection(connection),
             Self::Timer { client } => client,
         }
     }
@@ -104,7 +104,7 @@ impl ClientEvent {
 
 impl World {
     /// Creates a cluster that is about to start for the first time. All of its randomness derives from `seed`.
-    pub fn new(seed: u64, spec: Spec) -> Self {
+    pub fn new(seed: u64, spec: ClusterSpec) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let map = Rc::new(spec.map());
         let network = Network::new(spec.network, spec.lossy_links, random.fork());
@@ -127,7 +127,7 @@ impl World {
             cluster_invariants: VecMap::new(),
             fault_counts: FaultCounts::default(),
             fault_mix: FaultMix::new(&spec, random.fork()),
-            repairs: DiskRepairs::new(random.fork()),
+            disk_repairs: DiskRepairs::new(random.fork()),
             map_admin: MapAdmin::new(random.fork()),
             spec,
             fault_targets: FaultTargets::default(),
@@ -141,7 +141,7 @@ impl World {
 
     /// Returns the newest shard map that any node has adopted.
     pub fn map(&self) -> &ShardMap {
-        &self.env.map
+        &self.env.newest_map
     }
 
     /// Iterates over the reactors of all running nodes.
@@ -177,7 +177,7 @@ impl World {
     /// # Panics
     /// If no node has that address, or the connection ID is in use.
     pub fn connect(&mut self, connection: ConnectionId, address: &str) {
-        let wire = self.env.open(CLIENT_HOST, address);
+        let wire = self.env.open_connection(CLIENT_HOST, address);
         let before = self.wire_ids.insert(connection, wire);
         assert!(before.is_none(), "{connection} is in use");
         self.connections.insert(wire, connection);
@@ -283,7 +283,7 @@ impl World {
                         CLUSTER_ID => &mut self.invariants,
                         cluster => self.cluster_invariants.entry(cluster).or_default(),
                     };
-                    invariants.observe(&mut self.env, node, place.core);
+                    invariants.check_core_replicas(&mut self.env, node, place.core);
                 }
                 if outcome == TurnOutcome::Crashed {
                     node.kill(&mut self.env);

@@ -6,17 +6,17 @@ use std::ops::{Add, Sub};
 use sunstar_base::Rules;
 
 /// The largest increase in a memory estimate when a value grows by one byte.
-pub const ESTIMATE_STEP_MAX: u64 = 64 << 10;
+pub const ONE_BYTE_GROWTH_MAX: u64 = 64 << 10;
 
 /// Rounds `bytes` (at least 2) up to the allocator's size class. There are four classes per power of two.
 #[inline]
 pub(crate) fn allocated_size(bytes: u64) -> u64 {
     let last = bytes - 1;
-    let step = (1 << last.ilog2() >> 2).clamp(16, ESTIMATE_STEP_MAX);
+    let step = (1 << last.ilog2() >> 2).clamp(16, ONE_BYTE_GROWTH_MAX);
     (last | (step - 1)) + 1
 }
 
-/// A memory estimate under both the current and the legacy accounting, so a group can switch at any log entry.
+/// A memory estimate by both the current and the legacy formula, so a group can switch formulas at any log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryCost {
     /// The approximate memory use in this release, in bytes.
@@ -28,7 +28,7 @@ pub struct MemoryCost {
 impl MemoryCost {
     /// Returns an estimate that is `bytes` under both the current and the legacy accounting.
     #[inline]
-    pub const fn uniform(bytes: u64) -> Self {
+    pub const fn same_as_legacy(bytes: u64) -> Self {
         Self { actual: bytes, legacy: bytes }
     }
 

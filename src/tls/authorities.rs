@@ -71,7 +71,7 @@ impl TrustedCert {
 impl Authorities {
     pub(crate) fn new(mut trusted: Vec<TrustedCert>) -> Self {
         let all: Vec<_> = trusted.iter().map(TrustedCert::certificate).collect();
-        let issuers = issuers_among(&all);
+        let issuers = issuer_indexes(&all);
         let found: Vec<_> = (0..all.len()).map(|it| find_chains(it, &all, &issuers)).collect();
         for (cert, chains) in trusted.iter_mut().zip(found) {
             cert.issuer_chains = chains;
@@ -108,8 +108,8 @@ impl Authorities {
         }
     }
 
-    /// Returns the entry for `leaf` if the leaf itself is trusted. A CA under name constraints is never pinned, because
-    /// that would bypass the constraints.
+    /// Returns the trusted certificate that matches `leaf` itself (a pinned certificate), if any. A CA under name
+    /// constraints is never pinned, because that would bypass the constraints.
     pub(crate) fn find_pinned(&self, leaf: &Leaf<'_>) -> Option<&TrustedCert> {
         self.find(leaf).filter(|own| {
             let is_bound =
@@ -118,7 +118,8 @@ impl Authorities {
         })
     }
 
-    /// Validates the path from `leaf` through `sent` to `end` (possibly the leaf), trying each issuer chain of `end`.
+    /// Validates the chain from `leaf` through the peer's intermediates (`sent`) to the trusted certificate `end`,
+    /// which may be the leaf itself. Tries each issuer chain of `end`.
     pub(crate) fn validate_path(
         &self,
         leaf: &Leaf<'_>,
@@ -127,7 +128,7 @@ impl Authorities {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<UnixTime, Error> {
-        let mut start = vec![leaf.with_added_names()];
+        let mut start = vec![leaf.with_synthesized_san()];
         for der in sent {
             start.push(Certificate::parse(der).ok_or(CertificateError::BadEncoding)?);
         }
@@ -160,7 +161,7 @@ impl Authorities {
     }
 }
 
-/// Returns the first error, but prefers a wrong-purpose error, after which callers try the other purpose.
+/// Returns the first error, preferring one about the wrong role (client or server), as callers then try the other.
 fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
     refusals
         .min_by_key(|it| !is_wrong_purpose(it))
@@ -168,7 +169,7 @@ fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
 }
 
 /// Returns, for each certificate, the indexes of its issuers in `all`. A root has none.
-fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
+fn issuer_indexes(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
     let subjects: Vec<_> = all.iter().map(|it| canonical_name(it.subject())).collect();
     let issuers_of = |own: &Certificate<'_>| {
         let (issuer, is_self_issued) = (canonical_name(own.issuer()), own.is_self_issued());
@@ -178,7 +179,7 @@ fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
         if named.is_empty() || (is_self_issued && own.is_signed_by(own) == Some(true)) {
             return Vec::new();
         }
-        // Keep an unverifiable issuer, so that its constraints apply, unless the certificate is self-issued.
+        // If the signature cannot be checked, keep the issuer so that its constraints apply, unless `own` is self-issued.
         named.retain(|&it| own.is_signed_by(&all[it]).unwrap_or(!is_self_issued));
         named
     };

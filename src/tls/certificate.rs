@@ -9,7 +9,7 @@ use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::pki_types::UnixTime;
 
 use crate::der_elements::{
-    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, children, der_content,
+    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, der_children, der_content,
     value_for_oid,
 };
 use crate::names::canonical_name;
@@ -29,16 +29,17 @@ pub(crate) struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let ([SEQUENCE, ..], &[signed_bytes, algorithm, signature]) = (der, &children(der)?[..])
+        let ([SEQUENCE, ..], &[signed_bytes, algorithm, signature]) =
+            (der, &der_children(der)?[..])
         else {
             return None;
         };
-        let all = children(signed_bytes)?;
+        let all = der_children(signed_bytes)?;
         let is_v3 = all.first() == Some(&VERSION_3);
         let (&tbs_fields, rest) = all[usize::from(is_v3)..].split_first_chunk()?;
         let extensions = match rest {
             [] => Vec::new(),
-            [wrapped @ [EXTENSIONS, ..]] if is_v3 => children(der_content(wrapped)?)?,
+            [wrapped @ [EXTENSIONS, ..]] if is_v3 => der_children(der_content(wrapped)?)?,
             _ => return None,
         };
         Some(Self { signed_bytes, algorithm, signature, is_v3, tbs_fields, extensions })
@@ -64,7 +65,7 @@ impl<'a> Certificate<'a> {
 
     /// Returns the certificate's `notBefore` and `notAfter` times.
     pub(crate) fn validity(&self) -> Option<(UnixTime, UnixTime)> {
-        let dates = children(self.tbs_fields[3])?;
+        let dates = der_children(self.tbs_fields[3])?;
         parse_date(dates.first()?).zip(parse_date(dates.get(1)?))
     }
 

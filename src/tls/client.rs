@@ -14,7 +14,7 @@ use crate::crypto::provider;
 use crate::error::{TlsError, handshake_error};
 use crate::pem::{load_ca_file, load_certified_key};
 use crate::tunnel::Tunnel;
-use crate::verifier::{Mode, Verifier};
+use crate::verifier::{Verifier, VerifyMode};
 
 /// A client's trusted CAs and optional client certificate. Cheap to clone.
 #[derive(Clone)]
@@ -28,7 +28,7 @@ impl ClientTls {
     /// # Errors
     /// If a file cannot be used.
     pub fn from_files(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::with_trust(Verifier::new(load_ca_file(ca)?, Mode::Standard), own)
+        Self::with_trust(Verifier::new(load_ca_file(ca)?, VerifyMode::Standard), own)
     }
 
     /// Like `from_files`, but skips the host name check for a server that presents a certificate from `ca`.
@@ -36,7 +36,7 @@ impl ClientTls {
     /// # Errors
     /// If a file cannot be used.
     pub fn pinning(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::with_trust(Verifier::new(load_ca_file(ca)?, Mode::Pinned), own)
+        Self::with_trust(Verifier::new(load_ca_file(ca)?, VerifyMode::Pinned), own)
     }
 
     /// Trusts the system's CAs. `own` holds the paths of a client certificate and its key.
@@ -47,7 +47,10 @@ impl ClientTls {
         let found = rustls_native_certs::load_native_certs().certs;
         // Skip unparsable certificates, because system stores contain very old ones.
         let listed = found.into_iter().flat_map(TrustedCert::new).collect();
-        Self::with_trust(Verifier::new(Authorities::new(listed).into(), Mode::SystemRoots), own)
+        Self::with_trust(
+            Verifier::new(Authorities::new(listed).into(), VerifyMode::SystemRoots),
+            own,
+        )
     }
 
     fn with_trust(trust: Arc<Verifier>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {

@@ -5,7 +5,7 @@
 
 use crate::certificate::Certificate;
 use crate::der_elements::{
-    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, children, der_content, encode_der,
+    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, der_children, der_content, encode_der,
     value_for_oid,
 };
 use crate::names::{attribute_values, canonical_name, decode_string};
@@ -16,14 +16,14 @@ pub(crate) fn permits_certificate(
     certificate: &Certificate<'_>,
     is_leaf: bool,
 ) -> bool {
-    names_of(certificate, is_leaf).and_then(|names| permits_names(constraints, &names))
+    general_names(certificate, is_leaf).and_then(|names| permits_names(constraints, &names))
         == Some(true)
 }
 
 /// Returns all of a certificate's names, each encoded as a `GeneralName`.
-fn names_of(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
+fn general_names(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
     let (mut names, subject) = (Vec::new(), certificate.subject());
-    for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), children)? {
+    for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), der_children)? {
         names.push(match value_for_oid(name, UTF8_MAILBOX).filter(|_| name[0] == OTHER_NAME_TAG) {
             Some(wrapped) => encode_der(EMAIL_TAG, &[der_content(der_content(wrapped)?)?]),
             None => name.to_vec(),
@@ -54,14 +54,15 @@ fn looks_like_hostname(name: &str) -> bool {
 }
 
 fn permits_names(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
-    for list in children(constraints)? {
+    for list in der_children(constraints)? {
         let is_excluded = list[0] != PERMITTED_SUBTREES;
-        let subtrees = children(list)?.into_iter().map(children).collect::<Option<Vec<_>>>()?;
+        let subtrees =
+            der_children(list)?.into_iter().map(der_children).collect::<Option<Vec<_>>>()?;
         if subtrees.len() * names.len() > COMPARISONS_MAX {
             return None;
         }
         for name in names {
-            // A subtree list constrains only the kinds of name that it mentions.
+            // A list of permitted or excluded names constrains only the name types (DNS, IP, …) that occur in it.
             let mut is_listed = None;
             for subtree in &subtrees {
                 match subtree[..] {
@@ -81,7 +82,7 @@ fn permits_names(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
 }
 
 fn name_type(name: &[u8]) -> (u8, Option<&[u8]>) {
-    (name[0], (name[0] == OTHER_NAME_TAG).then(|| children(name)?.first().copied()).flatten())
+    (name[0], (name[0] == OTHER_NAME_TAG).then(|| der_children(name)?.first().copied()).flatten())
 }
 
 fn subtree_covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {

@@ -167,7 +167,7 @@ impl KeyProvider for KeyLoader {
             };
         }
         RING_PROVIDER.key_provider.load_private_key(der.clone_key()).or_else(|error| {
-            // `ring` demands the optional public point, which Java leaves out. Encoding the key again adds it.
+            // `ring` requires an EC private key to include the optional public key, which Java omits. Re-encoding adds it.
             let whole = (secret!(p256).and_then(|it| it.to_pkcs8_der().ok()))
                 .or_else(|| secret!(p384)?.to_pkcs8_der().ok());
             match whole {
@@ -221,8 +221,8 @@ impl SupportedKxGroup for P521Group {
         bytes[0] &= 1;
         let secret =
             p521::SecretKey::from_slice(&*bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
-        let public = secret.public_key().to_sec1_point(false).as_bytes().to_vec();
-        Ok(Box::new(P521Exchange { secret, public }))
+        let public_key = secret.public_key().to_sec1_point(false).as_bytes().to_vec();
+        Ok(Box::new(P521Exchange { secret, public_key }))
     }
 
     fn name(&self) -> NamedGroup {
@@ -232,21 +232,21 @@ impl SupportedKxGroup for P521Group {
 
 struct P521Exchange {
     secret: p521::SecretKey,
-    public: Vec<u8>,
+    public_key: Vec<u8>,
 }
 
 impl ActiveKeyExchange for P521Exchange {
     fn complete(self: Box<Self>, peer_key: &[u8]) -> Result<SharedSecret, Error> {
         // TLS allows only uncompressed points, which have the same length as the local public key.
         let point = p521::PublicKey::from_sec1_bytes(peer_key).ok();
-        let point = point.filter(|_| peer_key.len() == self.public.len());
+        let point = point.filter(|_| peer_key.len() == self.public_key.len());
         let point = point.ok_or(PeerMisbehaved::InvalidKeyShare)?;
         let shared = p521::ecdh::diffie_hellman(self.secret.to_nonzero_scalar(), point.as_affine());
         Ok(shared.raw_secret_bytes()[..].into())
     }
 
     fn pub_key(&self) -> &[u8] {
-        &self.public
+        &self.public_key
     }
 
     fn group(&self) -> NamedGroup {

@@ -5,13 +5,13 @@ use der::{Decode, Encode, Length, Reader, SliceReader};
 
 /// Returns the value of an extension or attribute if its OID is `identifier`.
 pub(crate) fn value_for_oid<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
-    match children(element)?[..] {
+    match der_children(element)?[..] {
         [found, .., value] if found == identifier => Some(value),
         _ => None,
     }
 }
 
-pub(crate) fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
+pub(crate) fn der_children(element: &[u8]) -> Option<Vec<&[u8]>> {
     let (mut reader, mut items) = (SliceReader::new(der_content(element)?).ok()?, Vec::new());
     while !reader.is_finished() {
         items.push(reader.tlv_bytes().ok()?);

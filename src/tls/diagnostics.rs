@@ -49,11 +49,11 @@ impl CertDiagnostics {
                 continue;
             };
             for &purpose in purposes {
-                if !good.iter().any(|chain| chain.iter().all(|it| it.may_sign_for(purpose))) {
+                if !good.iter().any(|chain| chain.iter().all(|it| it.permits_purpose(purpose))) {
                     add_unique(&mut self.warnings, file, missing_usage_message(&name, purpose));
                 }
             }
-            for limit in first.iter().flat_map(describe_limits) {
+            for limit in first.iter().flat_map(describe_ca_constraints) {
                 let text = format!("certificates from {name:?} are refused beyond {limit}");
                 add_unique(&mut self.notes, file, text);
             }
@@ -81,7 +81,7 @@ fn missing_usage_message(name: &str, purpose: Purpose) -> String {
     )
 }
 
-fn describe_limits(authority: &Certificate<'_>) -> impl Iterator<Item = String> + use<> {
+fn describe_ca_constraints(authority: &Certificate<'_>) -> impl Iterator<Item = String> + use<> {
     let name = display_name(authority.subject());
     let length = authority.path_length_max().and_then(Result::ok);
     let length = length.map(|max| format!("the path length of {name:?} (pathlen:{max})"));

@@ -8,7 +8,7 @@ use der::Decode;
 use crate::certificate::Certificate;
 use crate::der_elements::{
     BASIC_CONSTRAINTS, CERT_POLICIES, DER_TRUE, KEY_USAGE, NAME_CONSTRAINTS, SUBJECT_ALT_NAME,
-    children, der_content, value_for_oid,
+    der_children, der_content, value_for_oid,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl<'a> Certificate<'a> {
     }
 
     pub(crate) fn is_valid_leaf_for(&self, purpose: Purpose) -> bool {
-        self.may_sign_for(purpose)
+        self.permits_purpose(purpose)
             && match purpose {
                 Purpose::Server => self.allows_usage(NETSCAPE_TYPE, NETSCAPE_SERVER),
                 Purpose::Client => {
@@ -41,15 +41,15 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns whether `extendedKeyUsage` permits `purpose`. In a CA, it restricts all certificates below.
-    pub(crate) fn may_sign_for(&self, purpose: Purpose) -> bool {
+    pub(crate) fn permits_purpose(&self, purpose: Purpose) -> bool {
         let needed = if purpose == Purpose::Server { SERVER_AUTH } else { CLIENT_AUTH };
         let usages = self.extension(EXTENDED_KEY_USAGE);
-        usages.is_none_or(|it| children(it).is_some_and(|all| all.contains(&needed)))
+        usages.is_none_or(|it| der_children(it).is_some_and(|all| all.contains(&needed)))
     }
 
     /// Returns the maximum number of intermediate CAs below this certificate, if it is limited.
     pub(crate) fn path_length_max(&self) -> Option<der::Result<u64>> {
-        Some(u64::from_der(children(self.extension(BASIC_CONSTRAINTS)?)?.get(1)?))
+        Some(u64::from_der(der_children(self.extension(BASIC_CONSTRAINTS)?)?.get(1)?))
     }
 
     pub(crate) fn name_constraints(&self) -> Option<&'a [u8]> {
@@ -58,7 +58,7 @@ impl<'a> Certificate<'a> {
 
     /// Returns whether this certificate has a restricting extension that is not enforced, such as an unknown critical one.
     pub(crate) fn has_unhandled_extension(&self) -> bool {
-        self.extensions.iter().any(|it| match children(it).as_deref() {
+        self.extensions.iter().any(|it| match der_children(it).as_deref() {
             None | Some([PROXY_CERT_INFO, ..]) => true,
             Some([identifier, DER_TRUE, _]) => !KNOWN_EXTENSIONS.contains(identifier),
             Some(_) => false,
@@ -79,7 +79,7 @@ impl<'a> Certificate<'a> {
 
     /// Returns whether the extension with the OID `identifier` is absent or has any of `bits` set.
     fn allows_usage(&self, identifier: &[u8], bits: u8) -> bool {
-        // The first byte of a bit string counts its unused bits.
+        // Skip the first byte of the DER bit string, which only holds the number of unused bits.
         let has_bit = |it| matches!(der_content(it), Some([_, first, ..]) if first & bits != 0);
         self.extension(identifier).is_none_or(has_bit)
     }

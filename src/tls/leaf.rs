@@ -21,7 +21,7 @@ use crate::certificate::Certificate;
 use crate::crypto::signature_algorithms;
 use crate::der_elements::{
     CERT_POLICIES, COMMON_NAME, DER_TRUE, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, SEQUENCE,
-    SUBJECT_ALT_NAME, TEXT_TAGS, VERSION_3, children, der_content, encode_der,
+    SUBJECT_ALT_NAME, TEXT_TAGS, VERSION_3, der_children, der_content, encode_der,
 };
 use crate::error::from_webpki;
 use crate::key_usage::{Purpose, sets_ca_flag};
@@ -31,13 +31,13 @@ use crate::path::check_dates;
 /// A certificate that has been parsed, but not verified.
 pub(crate) struct Leaf<'a> {
     /// The certificate passed to `webpki`: the original, or a rewritten v3 form if `webpki` would reject it.
-    pub(crate) normalized: CertificateDer<'a>,
+    pub(crate) webpki_der: CertificateDer<'a>,
     /// Whether the certificate, as the peer sent it, has a `subjectAltName`.
     pub(crate) has_alternative_names: bool,
     /// The certificate's bytes as the peer sent them.
     pub(crate) der: &'a [u8],
     original: Certificate<'a>,
-    /// The `TBSCertificate` of `normalized`.
+    /// The signed portion (`TBSCertificate`) of the certificate in `webpki_der`.
     signed_bytes: Vec<u8>,
     /// A synthesized `subjectAltName` extension, if the host is named only in the CN.
     added_names: Option<Vec<u8>>,
@@ -45,12 +45,12 @@ pub(crate) struct Leaf<'a> {
 
 impl<'a> Leaf<'a> {
     /// Parses a certificate whose name is not checked. Its CN may name a person, so it is not treated as a host.
-    pub(crate) fn parse_client(original: &'a [u8]) -> Result<Self, Error> {
+    pub(crate) fn parse_client_cert(original: &'a [u8]) -> Result<Self, Error> {
         Self::parse(original, false).ok_or(CertificateError::BadEncoding.into())
     }
 
     /// Parses a certificate that names a host. Without a `subjectAltName`, the CN is used, as in OpenSSL.
-    pub(crate) fn parse_host(original: &'a [u8]) -> Result<Self, Error> {
+    pub(crate) fn parse_host_cert(original: &'a [u8]) -> Result<Self, Error> {
         Self::parse(original, true).ok_or(CertificateError::BadEncoding.into())
     }
 
@@ -62,21 +62,21 @@ impl<'a> Leaf<'a> {
         let added_names = (names_host && !has_alternative_names)
             .then(|| common_names(original.subject()))
             .flatten();
-        let (mut normalized, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
+        let (mut webpki_der, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
         if !original.is_v3 || kept.len() < original.extensions.len() || added_names.is_some() {
             kept.extend(added_names.as_deref());
             let extensions = encode_der(EXTENSIONS, &[&encode_der(SEQUENCE, &kept)]);
             signed_bytes =
                 encode_der(SEQUENCE, &[VERSION_3, &original.tbs_fields.concat(), &extensions]);
-            normalized =
+            webpki_der =
                 encode_der(SEQUENCE, &[&signed_bytes, original.algorithm, original.signature])
                     .into();
         }
-        Some(Self { normalized, has_alternative_names, der, original, signed_bytes, added_names })
+        Some(Self { webpki_der, has_alternative_names, der, original, signed_bytes, added_names })
     }
 
     /// Returns the original certificate, plus any `subjectAltName` synthesized from its CN.
-    pub(crate) fn with_added_names(&self) -> Certificate<'_> {
+    pub(crate) fn with_synthesized_san(&self) -> Certificate<'_> {
         let mut named = self.original.clone();
         named.extensions.extend(self.added_names.as_deref());
         named
@@ -95,7 +95,7 @@ impl<'a> Leaf<'a> {
         let redirect = |&algorithm| RewrittenCertVerifier { algorithm, rewritten, original };
         let redirected: Vec<_> = signature_algorithms().all.iter().map(redirect).collect();
         let algorithms: Vec<_> = redirected.iter().map(|it| it as _).collect();
-        let leaf = EndEntityCert::try_from(&self.normalized).map_err(from_webpki)?;
+        let leaf = EndEntityCert::try_from(&self.webpki_der).map_err(from_webpki)?;
         let usage = match purpose {
             Purpose::Server => KeyUsage::server_auth(),
             Purpose::Client => KeyUsage::client_auth(),
@@ -106,7 +106,7 @@ impl<'a> Leaf<'a> {
     }
 
     pub(crate) fn verify_name(&self, name: &ServerName<'_>) -> Result<(), Error> {
-        verify_server_name(&ParsedCertificate::try_from(&self.normalized)?, name)
+        verify_server_name(&ParsedCertificate::try_from(&self.webpki_der)?, name)
     }
 
     /// Checks only the validity period, and returns its end.
@@ -149,7 +149,7 @@ impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
 /// required.
 fn can_drop_extension(extension: &[u8]) -> bool {
     sets_ca_flag(extension)
-        || matches!(children(extension).as_deref(), Some([CERT_POLICIES, DER_TRUE, _]))
+        || matches!(der_children(extension).as_deref(), Some([CERT_POLICIES, DER_TRUE, _]))
 }
 
 /// A `subjectAltName` extension with those CNs of `subject` that are host names or addresses.

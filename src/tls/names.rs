@@ -3,17 +3,17 @@
 //! Source: RFC 5280, sections 4.1.2.4 and 7.1.
 
 use crate::der_elements::{
-    BMP_STRING, COMMON_NAME, TEXT_TAGS, children, der_content, value_for_oid,
+    BMP_STRING, COMMON_NAME, TEXT_TAGS, der_children, der_content, value_for_oid,
 };
 
 /// Normalizes a distinguished name into sets of attributes, ignoring encoding, case and spacing.
 pub(crate) fn canonical_name(name: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let plain = |attribute: &[u8]| {
-        let [identifier, value] = children(attribute)?[..] else { return None };
+        let [identifier, value] = der_children(attribute)?[..] else { return None };
         let words = decode_string(value)?.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
         Some([identifier, words.to_ascii_lowercase().as_bytes()].concat())
     };
-    let within = |element| children(element).unwrap_or_else(|| vec![element]);
+    let within = |element| der_children(element).unwrap_or_else(|| vec![element]);
     let parts = within(name).into_iter().map(|part| {
         let mut attributes: Vec<_> =
             within(part).into_iter().map(|it| plain(it).unwrap_or_else(|| it.to_vec())).collect();
@@ -35,7 +35,7 @@ pub(crate) fn attribute_values<'a>(
 pub(crate) fn display_name(name: &[u8]) -> String {
     let value = attribute_values(name, COMMON_NAME)
         .last()
-        .or_else(|| children(name_attributes(name).last()?)?.pop());
+        .or_else(|| der_children(name_attributes(name).last()?)?.pop());
     value.and_then(decode_string).unwrap_or_default().chars().take(64).collect()
 }
 
@@ -50,5 +50,5 @@ pub(crate) fn decode_string(value: &[u8]) -> Option<String> {
 }
 
 fn name_attributes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
-    children(name).into_iter().flatten().filter_map(children).flatten()
+    der_children(name).into_iter().flatten().filter_map(der_children).flatten()
 }

@@ -22,7 +22,7 @@ use crate::key_usage::Purpose;
 use crate::leaf::Leaf;
 use crate::pem::{load_ca_file, load_certified_key, trusted_certs};
 use crate::tunnel::Tunnel;
-use crate::verifier::{Mode, Verifier};
+use crate::verifier::{Verifier, VerifyMode};
 
 /// The ALPN protocol with which a node requests the peer certificate on another node's client or admin port. It
 /// authenticates nothing, and is never negotiated.
@@ -53,7 +53,7 @@ pub struct CertRequirements {
     /// Whether this node's settings name no other node.
     pub is_single_node: bool,
     /// Whether to always accept peer certificates that are server-only or lack a `subjectAltName`.
-    pub is_lenient: bool,
+    pub allows_nonstandard_peers: bool,
 }
 
 /// A node's validated certificates and TLS configurations. Cheap to clone.
@@ -66,7 +66,7 @@ pub struct NodeTls {
     pub connector: ClientTls,
     /// The earliest expiry among the node's certificates and its peer certificate's CAs, in Unix seconds.
     pub expires_at: u64,
-    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`, which it then allows in peers.
+    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, it allows that in peers.
     pub nonstandard_cert: bool,
     /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
     pub covers_node_addresses: bool,
@@ -94,23 +94,26 @@ impl NodeTls {
             None => (public.clone(), &files.certificate),
         };
         let node_cas = load_ca_file(&files.ca)?;
-        let form =
-            PeerCertInfo::check(&own.cert, &node_cas).map_err(TlsError::for_path(own_path))?;
+        let form = PeerCertInfo::verify_chain(&own.cert, &node_cas)
+            .map_err(TlsError::for_path(own_path))?;
         if form.is_for_servers_only && files.client_ca.is_some() && !requirements.is_single_node {
             return Err(TlsError::for_path(own_path)(CertError::ClientAuthRequired.into()));
         }
         let (covers_node_addresses, warning) =
-            check_names(files, requirements, [&own, &public], form.is_nonstandard)?;
-        let public_until = Leaf::parse_client(&public.cert[0])
+            check_host_names(files, requirements, [&own, &public], form.is_nonstandard)?;
+        let public_until = Leaf::parse_client_cert(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
             .map_err(TlsError::for_path(&files.certificate))?;
 
-        let is_lenient = requirements.is_lenient || form.is_nonstandard;
+        let is_lenient = requirements.allows_nonstandard_peers || form.is_nonstandard;
         let mut review = CertDiagnostics::default();
         let purposes: &[_] =
             if is_lenient { &[Purpose::Server] } else { &[Purpose::Server, Purpose::Client] };
         review.add(&files.ca, &node_cas, node_cas.trusted.len(), purposes);
-        if form.is_for_servers_only && !requirements.is_single_node && !requirements.is_lenient {
+        if form.is_for_servers_only
+            && !requirements.is_single_node
+            && !requirements.allows_nonstandard_peers
+        {
             let cause = "it is for servers only, so nodes whose own certificate is not will refuse it: \
                          if there are any, set tls.lenient_peers on all nodes";
             review.notes.push(TlsError::new(own_path, cause));
@@ -119,16 +122,19 @@ impl NodeTls {
             Some(path) => client_verifier(path, &node_cas, &mut review)?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let nodes =
-            Verifier::new(node_cas, if is_lenient { Mode::LenientNode } else { Mode::PeerNode });
+        let nodes = Verifier::new(
+            node_cas,
+            if is_lenient { VerifyMode::LenientNode } else { VerifyMode::PeerNode },
+        );
         let mut outgoing = client::build_client_config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
-        let peer_resolver = CertResolver { node_cert: own.clone(), public_cert: own.clone() };
+        let peer_resolver =
+            CertResolver { cert_for_nodes: own.clone(), cert_for_clients: own.clone() };
         Ok(Self {
             peer_config: server_config(peer_resolver, nodes),
             client_config: server_config(
-                CertResolver { node_cert: own, public_cert: public },
+                CertResolver { cert_for_nodes: own, cert_for_clients: public },
                 clients,
             ),
             diagnostics: Arc::new(review),
@@ -170,8 +176,11 @@ struct PeerCertInfo {
 }
 
 impl PeerCertInfo {
-    fn check(chain: &[CertificateDer<'_>], authorities: &Authorities) -> Result<Self, Error> {
-        let (leaf, now) = (Leaf::parse_host(&chain[0])?, UnixTime::now());
+    fn verify_chain(
+        chain: &[CertificateDer<'_>],
+        authorities: &Authorities,
+    ) -> Result<Self, Error> {
+        let (leaf, now) = (Leaf::parse_host_cert(&chain[0])?, UnixTime::now());
         let verify = |purpose, at| authorities.verify(&leaf, &chain[1..], purpose, at);
         let mut expires_at = verify(Purpose::Server, now)?;
         let is_for_servers_only = match verify(Purpose::Client, now) {
@@ -198,20 +207,20 @@ fn client_verifier(
     let own = trusted_certs(file)?;
     let all = Authorities::new([&own[..], &node_cas.trusted].concat());
     review.add(file, &all, own.len(), &[Purpose::Client]);
-    Ok(Verifier::new(all.into(), Mode::Standard))
+    Ok(Verifier::new(all.into(), VerifyMode::Standard))
 }
 
 /// Checks that the certificates name the node's addresses. A missing name is an error in a peer certificate. It is a
 /// warning in one meant for Redis clients, or a single node's only one: public CAs do not certify internal addresses,
 /// and many clients check no name. Also returns whether the peer certificate names the node.
-fn check_names(
+fn check_host_names(
     files: &NodeFiles,
     requirements: &CertRequirements,
     [own, public]: [&CertifiedKey; 2],
     is_unusual: bool,
 ) -> Result<(bool, Option<TlsError>), TlsError> {
     let check = |identity: &CertifiedKey, path: &Path, addresses: &[String]| {
-        let leaf = Leaf::parse_host(&identity.cert[0]).map_err(TlsError::for_path(path))?;
+        let leaf = Leaf::parse_host_cert(&identity.cert[0]).map_err(TlsError::for_path(path))?;
         let named = addresses.iter().try_for_each(|it| leaf.verify_name(&server_name(it)?));
         named.map_err(TlsError::for_path(path))
     };
@@ -231,14 +240,14 @@ fn check_names(
 /// Selects which certificate a port presents, depending on whether the client is a node.
 #[derive(Debug)]
 struct CertResolver {
-    node_cert: Arc<CertifiedKey>,
-    public_cert: Arc<CertifiedKey>,
+    cert_for_nodes: Arc<CertifiedKey>,
+    cert_for_clients: Arc<CertifiedKey>,
 }
 
 impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let is_node = hello.alpn().into_iter().flatten().any(|it| it == NODE_ALPN);
-        Some(if is_node { &self.node_cert } else { &self.public_cert }.clone())
+        Some(if is_node { &self.cert_for_nodes } else { &self.cert_for_clients }.clone())
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn validate_chain(
         return Err(CertError::CriticalExtension.into());
     }
     // Check the purpose last, so that this error implies that the path is otherwise valid.
-    if !(leaf.is_valid_leaf_for(purpose) && signers.iter().all(|it| it.may_sign_for(purpose))) {
+    if !(leaf.is_valid_leaf_for(purpose) && signers.iter().all(|it| it.permits_purpose(purpose))) {
         return Err(CertificateError::InvalidPurpose.into());
     }
     Ok(until)
@@ -49,8 +49,8 @@ pub(crate) fn check_dates(leaf: &Certificate<'_>, time: UnixTime) -> Result<Unix
     }
 }
 
-/// Validates the CAs of a path that starts with `leaf_count` (0 or 1) leaves, ignoring the purpose. Returns the
-/// earliest CA expiry.
+/// Validates the CAs of a certificate chain that starts with `leaf_count` (0 or 1) leaves, without checking whether
+/// they permit client or server use. Returns the earliest CA expiry.
 pub(crate) fn check_authorities(
     path: &[Certificate<'_>],
     leaf_count: usize,

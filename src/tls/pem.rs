@@ -13,7 +13,7 @@ use rustls::sign::CertifiedKey;
 
 use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
-use crate::der_elements::{children, der_content};
+use crate::der_elements::{der_children, der_content};
 use crate::error::{CertError, TlsError};
 use crate::leaf::Leaf;
 
@@ -30,9 +30,9 @@ pub(crate) fn load_certified_key(chain: &Path, key: &Path) -> Result<Arc<Certifi
     })?;
     let signer = provider().key_provider.load_private_key(secret);
     let signer = signer.map_err(|_| TlsError::for_path(key)(CertError::UnsupportedKey.into()))?;
-    let public = Leaf::parse_client(&certificates[0])
+    let public = Leaf::parse_client_cert(&certificates[0])
         .and_then(|leaf| {
-            Ok(ParsedCertificate::try_from(&leaf.normalized)?.subject_public_key_info())
+            Ok(ParsedCertificate::try_from(&leaf.webpki_der)?.subject_public_key_info())
         })
         .map_err(TlsError::for_path(chain))?;
     if is_compressed_point(&public) {
@@ -56,7 +56,7 @@ pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
 
 /// Returns whether a public key is a compressed elliptic-curve point, which TLS 1.3 does not allow.
 fn is_compressed_point(public: &[u8]) -> bool {
-    let key = children(public).and_then(|parts| der_content(parts.get(1)?));
+    let key = der_children(public).and_then(|parts| der_content(parts.get(1)?));
     // The length check excludes Ed25519 keys, which are shorter and can start with any byte.
     matches!(key, Some([0, 2 | 3, x @ ..]) if x.len() >= 32)
 }

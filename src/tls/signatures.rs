@@ -4,13 +4,13 @@
 
 use crate::certificate::Certificate;
 use crate::crypto::signature_algorithms;
-use crate::der_elements::{children, der_content};
+use crate::der_elements::{der_children, der_content};
 
 impl Certificate<'_> {
     /// Returns whether the key of `issuer` signed this certificate, or `None` if that cannot be determined.
     pub(crate) fn is_signed_by(&self, issuer: &Certificate<'_>) -> Option<bool> {
         self.verify_signature(issuer).or_else(|| {
-            let wanted = children(self.extension(AUTHORITY_KEY_ID)?)?;
+            let wanted = der_children(self.extension(AUTHORITY_KEY_ID)?)?;
             let wanted = wanted.first().filter(|it| it[0] == KEY_ID_TAG)?;
             Some(der_content(wanted)? == der_content(issuer.extension(SUBJECT_KEY_ID)?)?)
         })
@@ -18,7 +18,7 @@ impl Certificate<'_> {
 
     /// Returns whether this certificate is signed with SHA-1 or an older digest.
     pub(crate) fn has_weak_digest(&self) -> bool {
-        let parts = children(self.algorithm).unwrap_or_default();
+        let parts = der_children(self.algorithm).unwrap_or_default();
         match parts.into_iter().filter_map(der_content).collect::<Vec<_>>()[..] {
             // RSA-PSS parameters that omit the digest mean the default, SHA-1.
             [RSA_PSS_OID, parameters] => parameters.first() != Some(&PSS_DIGEST),
@@ -32,10 +32,10 @@ impl Certificate<'_> {
     }
 
     fn has_strong_key(&self) -> Option<bool> {
-        let (algorithm, key) = self.key_parts()?;
-        let algorithm = children(algorithm)?;
+        let (algorithm, key) = self.key_algorithm_and_bytes()?;
+        let algorithm = der_children(algorithm)?;
         let begins_with_2048_bits =
-            |numbers| Some(der_content(children(numbers)?.first()?)?.len() >= 256);
+            |numbers| Some(der_content(der_children(numbers)?.first()?)?.len() >= 256);
         match der_content(algorithm.first()?)? {
             RSA_OID | RSA_PSS_OID => begins_with_2048_bits(key),
             DSA_OID => begins_with_2048_bits(algorithm.get(1)?),
@@ -50,7 +50,7 @@ impl Certificate<'_> {
 
     fn verify_signature(&self, issuer: &Certificate<'_>) -> Option<bool> {
         // The result is unknown for a short key, because `ring` rejects all of its signatures, even valid ones.
-        let (kind, key) = issuer.key_parts().filter(|_| !issuer.has_weak_key())?;
+        let (kind, key) = issuer.key_algorithm_and_bytes().filter(|_| !issuer.has_weak_key())?;
         let wanted = (der_content(kind)?, der_content(self.algorithm)?);
         let mut all = signature_algorithms().all.iter();
         let verifier =
@@ -64,8 +64,8 @@ impl Certificate<'_> {
     }
 
     /// Returns the public key's algorithm identifier and its raw bytes.
-    fn key_parts(&self) -> Option<(&[u8], &[u8])> {
-        let [algorithm, bits] = children(self.key())?[..] else { return None };
+    fn key_algorithm_and_bytes(&self) -> Option<(&[u8], &[u8])> {
+        let [algorithm, bits] = der_children(self.key())?[..] else { return None };
         Some((algorithm, der_content(bits)?.get(1..)?))
     }
 }

@@ -208,7 +208,7 @@ fn a_server_takes_no_request_that_it_could_not_answer() {
     let [mut client, mut server] = tunnel_pair(&version::TLS12);
     let mut answered = 0;
     while send(&mut client, &mut server, b"?").unwrap() == b"?" {
-        // Replies are longer than requests, so the server reaches the record limit first.
+        // Replies are longer than requests, so the server is first to reach the limit of TLS records per key.
         let answer = vec![b'!'; 20_000];
         assert!(send(&mut server, &mut client, &answer).unwrap() == answer);
         answered += 1;

@@ -18,7 +18,7 @@ pub const HANDSHAKE_BYTE: u8 = 22;
 /// The maximum plaintext size of one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 
-/// A server reserves 1/N of its TLS 1.2 record limit for replies to requests that it has already received.
+/// A server reserves its TLS 1.2 record limit divided by this, for replies to requests that it has already received.
 const RECORD_LIMIT_HEADROOM_DIVISOR: u64 = 256;
 
 /// A blocking connection, with or without TLS.
@@ -82,7 +82,7 @@ impl Tunnel {
     /// Queues plaintext. Its records are emitted by [`flush`](Self::flush), but not before the handshake is complete.
     ///
     /// # Errors
-    /// If there are bytes, and the session has failed or has no records left. Close the connection, after a `flush`.
+    /// If `plain` is not empty and the session has failed or hit its record limit. Then `flush`, and disconnect.
     pub fn encrypt(&mut self, plain: &[u8]) -> io::Result<()> {
         if plain.is_empty() {
             return Ok(());
@@ -131,11 +131,11 @@ impl Tunnel {
         let chain = self.connection.peer_certificates().unwrap_or_default();
         let leaf = chain.first().ok_or(Error::NoCertificatesPresented);
         let checked =
-            leaf.and_then(|leaf| Leaf::parse_host(leaf)?.verify_name(&server_name(address)?));
+            leaf.and_then(|leaf| Leaf::parse_host_cert(leaf)?.verify_name(&server_name(address)?));
         checked.map_err(|error| handshake_error(&error))
     }
 
-    /// Runs the session over a blocking connection. Pass its errors through [`explain`](crate::explain).
+    /// Wraps a blocking socket in this TLS session. [`explain`](crate::explain) makes the stream's errors readable.
     pub fn over(self, socket: impl Stream + 'static) -> Box<dyn Stream> {
         match self.connection {
             Connection::Client(client) => BlockingSession::boxed(StreamOwned::new(client, socket)),

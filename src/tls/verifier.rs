@@ -16,7 +16,7 @@ use crate::leaf::Leaf;
 
 /// The kind of remote party, which determines how its certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum VerifyMode {
     /// Verifies a client, or the server that a client connects to. A server certificate that is itself in the CA file
     /// needs no issuer, and its name is checked only if it has a `subjectAltName`.
     Standard,
@@ -35,19 +35,19 @@ pub(crate) enum Mode {
 #[derive(Debug)]
 pub(crate) struct Verifier {
     authorities: Arc<Authorities>,
-    peer_kind: Mode,
+    peer_kind: VerifyMode,
     /// The CA names sent to a client, so that it can choose which certificate to present.
-    subjects: Vec<DistinguishedName>,
+    ca_names: Vec<DistinguishedName>,
 }
 
 impl Verifier {
-    pub(crate) fn new(authorities: Arc<Authorities>, peer_kind: Mode) -> Arc<Self> {
-        Arc::new(Self { subjects: authorities.subjects(), authorities, peer_kind })
+    pub(crate) fn new(authorities: Arc<Authorities>, peer_kind: VerifyMode) -> Arc<Self> {
+        Arc::new(Self { ca_names: authorities.subjects(), authorities, peer_kind })
     }
 
     fn parse_host_cert<'a>(&self, certificate: &'a CertificateDer<'_>) -> Result<Leaf<'a>, Error> {
-        let leaf = Leaf::parse_host(certificate)?;
-        if self.peer_kind == Mode::PeerNode && !leaf.has_alternative_names {
+        let leaf = Leaf::parse_host_cert(certificate)?;
+        if self.peer_kind == VerifyMode::PeerNode && !leaf.has_alternative_names {
             return Err(CertError::NoAlternativeNames.into());
         }
         Ok(leaf)
@@ -63,8 +63,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let leaf = Leaf::parse_client(certificate)?;
-            verify_tls12_signature(message, &leaf.normalized, signed, signature_algorithms())
+            let leaf = Leaf::parse_client_cert(certificate)?;
+            verify_tls12_signature(message, &leaf.webpki_der, signed, signature_algorithms())
         }
 
         fn verify_tls13_signature(
@@ -73,8 +73,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let leaf = Leaf::parse_client(certificate)?;
-            verify_tls13_signature(message, &leaf.normalized, signed, signature_algorithms())
+            let leaf = Leaf::parse_client_cert(certificate)?;
+            verify_tls13_signature(message, &leaf.webpki_der, signed, signature_algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -93,13 +93,13 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let leaf = self.parse_host_cert(certificate)?;
-        let may_pin = matches!(self.peer_kind, Mode::Standard | Mode::Pinned);
+        let may_pin = matches!(self.peer_kind, VerifyMode::Standard | VerifyMode::Pinned);
         let pin = may_pin.then(|| self.authorities.find_pinned(&leaf)).flatten();
         match pin {
             Some(own) => self.authorities.validate_path(&leaf, &[], own, Purpose::Server, now)?,
             None => self.authorities.verify(&leaf, intermediates, Purpose::Server, now)?,
         };
-        if pin.is_none() || (leaf.has_alternative_names && self.peer_kind == Mode::Standard) {
+        if pin.is_none() || (leaf.has_alternative_names && self.peer_kind == VerifyMode::Standard) {
             leaf.verify_name(name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -110,7 +110,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.subjects
+        &self.ca_names
     }
 
     /// Verifies the chain only. A node's host name is checked later, once the node has identified itself.
@@ -120,11 +120,11 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let is_node = matches!(self.peer_kind, Mode::PeerNode | Mode::LenientNode);
+        let is_node = matches!(self.peer_kind, VerifyMode::PeerNode | VerifyMode::LenientNode);
         let leaf = if is_node {
             self.parse_host_cert(certificate)
         } else {
-            Leaf::parse_client(certificate)
+            Leaf::parse_client_cert(certificate)
         }?;
         let verify =
             |purpose| self.authorities.verify(&leaf, intermediates, purpose, now).map(drop);
@@ -132,9 +132,9 @@ impl ClientCertVerifier for Verifier {
             Err(error) if is_wrong_purpose(&error) => {
                 verify(Purpose::Server)?;
                 match self.peer_kind {
-                    Mode::LenientNode => {}
-                    Mode::PeerNode => return Err(CertError::NodeForServersOnly.into()),
-                    Mode::Standard | Mode::Pinned | Mode::SystemRoots => {
+                    VerifyMode::LenientNode => {}
+                    VerifyMode::PeerNode => return Err(CertError::NodeForServersOnly.into()),
+                    VerifyMode::Standard | VerifyMode::Pinned | VerifyMode::SystemRoots => {
                         return Err(CertError::ClientForServersOnly.into());
                     }
                 }

@@ -8,21 +8,22 @@ use crate::dating::StepTimes;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 use crate::locks::ANY_OWNER;
 
-/// The tag byte used for [`Answer::Committed`] when a `LOCAL` call accessed keys outside its target slot.
+/// The tag byte of [`Answer::Committed`] for a single-group (`LOCAL`) command that also used other slots' keys.
 pub const STRAYED: u8 = 13;
 
 /// The encoding of [`Answer::Foreign`], which cannot be confused with any command's reply.
 pub const FOREIGN_KEY_ANSWER: &[u8] = &[1];
 
-/// The encoding of [`Answer::Foreign`] when a per-group step's prepare result or reply is too large.
+/// The encoded [`Answer::Foreign`] that rejects a per-group request if its prepare result or reply is too large.
 pub const REPLY_TOO_LARGE: &[u8] = &[1, 1];
 
-/// A slot's answer to a step. No RESP reply begins like one of these, so a script cannot forge one.
+/// A slot's response to a transaction coordinator. No RESP reply starts like one, so a script cannot forge it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Nothing was executed, because a key is in another group or locked. A per-group step must be retried per slot.
+    /// Nothing was executed, because a key is in another group or locked. A request for all of the transaction's
+    /// slots in a group must be retried slot by slot.
     Foreign,
-    /// A version stamp of the keys that were read, and the reply unless only the stamp was requested.
+    /// A combined version of the keys that were read, and the read's reply unless only the version was requested.
     Stamped(u64, &'a [u8]),
     /// Nothing was executed. Holds the primary slot's fencing counter, and the requests that other slots must still
     /// prepare.
@@ -45,7 +46,7 @@ pub enum Answer<'a> {
     Lacks(Slot),
     /// A pipeline's keys were locked, except for the listed ones. Only in cluster version 4.
     Claimed(Vec<LockedKey>),
-    /// Nothing was read. Holds the nonces of the pipeline locks that must end first.
+    /// The read did not run, because client pipelines hold locks that must be released first. Holds those locks' IDs.
     Claims(&'a [u8]),
 }
 
@@ -88,14 +89,14 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// Appends the tag and version stamp of a [`Self::Stamped`] answer. The caller appends the read's reply.
+    /// Starts encoding a [`Self::Stamped`] answer: its tag and the keys' version. The caller appends the read's reply.
     #[inline]
     pub fn begin_stamped(stamp: u64, out: &mut Vec<u8>) {
         out.push(2);
         out.extend_from_slice(&stamp.to_le_bytes());
     }
 
-    /// Returns the locked keys to wait for, which a group with a lock queue appends to `Busy` or `Draining`.
+    /// Returns the conflicting keys that a `Busy` or `Draining` response lists if its group queues lock waiters.
     pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
         let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
@@ -107,12 +108,12 @@ impl<'a> Answer<'a> {
         take_slot(&mut Self::wanted(bytes)?.get(ANY_OWNER.len() + 6..)?)
     }
 
-    /// Returns the primary slot's fencing counter, which follows `Aborted` in the answer to `COMMIT`.
+    /// Extracts the primary slot's current fencing token from its `Aborted` response to a `COMMIT` request.
     pub fn fence(bytes: &[u8]) -> Option<u64> {
         take_word(&mut bytes.strip_prefix(&[7])?)
     }
 
-    /// Decodes an answer. `None` if the bytes are something else, such as a RESP reply.
+    /// Decodes a slot's response to the coordinator. Returns `None` for other bytes, such as a RESP reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut tag), mut rest) = bytes.split_first()?;
         if StepTimes::from_answer(bytes).is_some() {

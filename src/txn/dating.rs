@@ -16,18 +16,18 @@ pub struct ValidityWindow {
     pub locked_at: u64,
     /// The earliest expiry of the keys that the commands accessed.
     pub expiry: u64,
-    /// Whether a command's result depends on the timestamp itself.
+    /// Whether a command's result depends on the transaction's exact timestamp, not just on which keys have expired.
     pub is_dated: bool,
 }
 
-/// The timestamps that a slot appends to its answer.
+/// The clock readings that a slot appends to its response to the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepTimes {
     /// The current time on the group's clock.
     pub now: u64,
-    /// The timestamp at which the commands ran.
+    /// The transaction timestamp at which the slot ran its commands, in Unix milliseconds.
     pub ran_at: u64,
-    /// The interval in which the commands' replies are valid.
+    /// The range of transaction timestamps for which the commands' replies stay correct, given key expiry.
     pub validity: ValidityWindow,
 }
 
@@ -37,7 +37,7 @@ pub struct StepTimes {
 pub struct StepParams {
     /// Identifies the transaction's lock queue entries. All attempts use the same ticket.
     pub ticket: u64,
-    /// The transaction is the command of a blocked client for which a key is reserved.
+    /// Whether the transaction runs the command of a blocked client that was woken and has a key reserved for it.
     pub is_woken: bool,
     /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call has added
     /// an element to for a blocked client.
@@ -46,11 +46,11 @@ pub struct StepParams {
     pub timestamp: u64,
     /// The milliseconds that have passed since the transaction's proposed timestamp.
     pub elapsed_ms: u64,
-    /// Whether the primary slot has confirmed the timestamp.
-    pub is_confirmed: bool,
+    /// Whether the primary slot has confirmed `timestamp` as the time at which the transaction runs.
+    pub timestamp_confirmed: bool,
     /// Whether the step is a read that is validated later, so a leader may answer without confirming its leadership.
     pub allows_stale_read: bool,
-    /// The interval in which all prepare results so far are valid.
+    /// The range of transaction timestamps for which the replies of all slots prepared so far stay correct.
     pub validity: ValidityWindow,
 }
 
@@ -63,7 +63,7 @@ impl Default for ValidityWindow {
 impl ValidityWindow {
     /// Returns the intersection of two validity intervals.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn intersect(self, other: Self) -> Self {
         Self {
             locked_at: self.locked_at.max(other.locked_at),
             expiry: self.expiry.min(other.expiry),
@@ -71,18 +71,19 @@ impl ValidityWindow {
         }
     }
 
-    /// Drops the interval's bounds, for a slot that ran on its own clock, whose times other slots cannot use.
+    /// Drops the lock and expiry times, for a slot that ran on its own clock instead of at the transaction's timestamp.
+    /// Other slots cannot compare such times with theirs.
     #[must_use]
-    pub fn apart(self) -> Self {
+    pub fn without_bounds(self) -> Self {
         Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
     }
 
     /// Returns whether one of the transaction's keys expired before all of them were locked.
-    pub const fn has_lapsed(self) -> bool {
+    pub const fn expired_before_lock(self) -> bool {
         self.expiry <= self.locked_at
     }
 
-    /// Appends the encoded validity interval.
+    /// Encodes this time interval and appends it to `out`.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend(self.locked_at.to_le_bytes());
         out.extend(self.expiry.to_le_bytes());
@@ -90,7 +91,7 @@ impl ValidityWindow {
     }
 
     /// Decodes a validity interval from the front of `bytes`.
-    pub fn take(bytes: &mut &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (locked_at, expiry, [is_dated]) = (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
         Some(Self { locked_at, expiry, is_dated: is_dated != 0 })
     }
@@ -116,7 +117,7 @@ impl StepTimes {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
         let (now, ran_at) = (take_word(bytes)?, take_word(bytes)?);
-        Some(Self { now, ran_at, validity: ValidityWindow::take(bytes)? })
+        Some(Self { now, ran_at, validity: ValidityWindow::decode(bytes)? })
     }
 }
 
@@ -127,7 +128,7 @@ impl StepParams {
             && now.abs_diff(self.timestamp.saturating_add(self.elapsed_ms)) <= SKEW_MAX_MS
     }
 
-    /// Returns whether the prepare results so far are also valid at time `timestamp`.
+    /// Returns whether the replies of the slots prepared so far stay correct if the transaction runs at `timestamp`.
     pub const fn is_valid_at(&self, timestamp: u64) -> bool {
         timestamp == self.timestamp || !self.validity.is_dated && timestamp < self.validity.expiry
     }
@@ -139,7 +140,7 @@ impl StepParams {
         );
         out.push(
             u8::from(self.is_woken)
-                | u8::from(self.is_confirmed) << 1
+                | u8::from(self.timestamp_confirmed) << 1
                 | u8::from(self.is_multi_client) << 2
                 | u8::from(self.allows_stale_read) << 3,
         );
@@ -147,10 +148,10 @@ impl StepParams {
     }
 
     /// Decodes the step parameters from the front of `bytes`.
-    pub fn take(bytes: &mut &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (ticket, timestamp, elapsed_ms, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        let [is_woken, is_confirmed, is_multi_client, allows_stale_read] =
+        let [is_woken, timestamp_confirmed, is_multi_client, allows_stale_read] =
             [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Some(Self {
             ticket,
@@ -158,9 +159,9 @@ impl StepParams {
             is_multi_client,
             timestamp,
             elapsed_ms,
-            is_confirmed,
+            timestamp_confirmed,
             allows_stale_read,
-            validity: ValidityWindow::take(bytes)?,
+            validity: ValidityWindow::decode(bytes)?,
         })
     }
 }

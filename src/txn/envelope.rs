@@ -37,27 +37,27 @@ pub type CallArgs<'a> = &'a [&'a [u8]];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Envelope<'a> {
     /// `CROSS step …`: a step of a cross-group transaction or read.
-    Step(StepCall<'a>),
+    TxnStep(StepCall<'a>),
     /// `LOCKS verb …`: a request to the group's lock table.
-    Locks(LockCall<'a>),
-    /// `RUNS firsts call…`: the first slot of each locked range, then a call that may use the whole keyspace.
+    LockRequest(LockCall<'a>),
+    /// `RUNS firsts call…`: the first slot of each locked range, then a command that may use the whole keyspace.
     WholeKeyspace(&'a [u8], CallArgs<'a>),
     /// `EACH call…`: the calls of several clients that share one transaction, each as an argument.
-    SharedCalls(CallArgs<'a>),
+    MultiClientCalls(CallArgs<'a>),
     /// `READS call…`: a call whose reply is followed by the keys that its scripts have read.
     TrackReads(CallArgs<'a>),
     /// `SERVE id call…`: a blocked client's ID and its pop, which also serves the clients queued behind it.
     ServeWaiters(&'a [u8], CallArgs<'a>),
-    /// `SOURCES list call…`: the encoded list of scripts that a call needs, and the call.
+    /// `SOURCES list call…`: a command, preceded by the encoded source code of the scripts that it needs.
     ScriptSources(&'a [u8], CallArgs<'a>),
     /// `UNTOUCHED call…`: a read that eviction does not count as a use of its keys.
     NoTouch(CallArgs<'a>),
     /// `ONCE key token sequence call…`: a call that runs at most once.
     AtMostOnce(CallArgs<'a>),
-    /// `BLOCK step id call…`: starts, renews or ends the wait of a blocking command.
+    /// `BLOCK subcommand id call…`: starts, renews or ends the wait of a blocking command.
     BlockingWait {
-        /// The action, such as `START` or `CANCEL`.
-        step: &'a [u8],
+        /// The `BLOCK` subcommand, such as `START` or `CANCEL`.
+        subcommand: &'a [u8],
         /// The ID of the blocked client.
         id: &'a [u8],
         /// The blocking command. For `JOIN`, the client's place in the queue precedes it.
@@ -70,9 +70,9 @@ pub enum Envelope<'a> {
 pub enum StepCall<'a> {
     /// [`Step::Local`]: executes the wrapped call if this group has all its keys.
     RunIfLocal(CallArgs<'a>),
-    /// [`Step::Peek`]: runs the wrapped read, and also returns a version stamp of its keys.
+    /// [`Step::Peek`]: runs the wrapped read, and also returns a combined version of its keys, to detect changes.
     Read(CallArgs<'a>),
-    /// [`Step::Stamp`]: returns only the version stamp of the wrapped read's keys.
+    /// [`Step::Stamp`]: returns only the combined version of the keys that the wrapped command reads.
     ReadVersion(CallArgs<'a>),
     /// [`Step::Age`]: runs the wrapped read, and also returns the log index of its keys' last possible change.
     ReadAge(CallArgs<'a>),
@@ -84,7 +84,7 @@ pub enum StepCall<'a> {
         call: CallArgs<'a>,
     },
     /// [`Step::Within`]: executes a command under a pipeline's lock.
-    UnderLock {
+    RunUnderLock {
         /// The nonce of the pipeline's lock. `None` if it is truncated, which the group rejects.
         nonce: Option<u64>,
         /// The command to run under the lock.
@@ -102,18 +102,17 @@ pub enum StepCall<'a> {
         locks_primary: bool,
         /// The prepare results of the other slots, each encoded as an argument.
         votes: &'a [u8],
-        /// The encoded [`Keepers`](crate::Keepers), which map slots to their groups' delegates. Empty for a
-        /// per-slot step.
+        /// The encoded [`Keepers`](crate::Keepers): which slot represents each group. Empty if slots prepare one by one.
         delegates: &'a [u8],
         /// The encoded command that the transaction executes.
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
-    Hold(StepHeader, &'a [u8], SlotExtent),
+    PrepareCommands(StepHeader, &'a [u8], CoveredSlots),
     /// [`Step::Ask`]: reads keys for a trial run at the gateway.
-    TrialRead(StepHeader, &'a [u8], SlotExtent),
-    /// [`Step::Prepare`]: locks and validates the keys of a trial run at the gateway.
-    Prepare(StepHeader, &'a [u8], SlotExtent),
+    TrialRead(StepHeader, &'a [u8], CoveredSlots),
+    /// [`Step::Prepare`]: locks and validates the keys that a transaction used when it ran on copies at the gateway.
+    Prepare(StepHeader, &'a [u8], CoveredSlots),
     /// [`Step::Commit`]: validates and commits a trial run at the primary slot.
     Commit {
         /// The ID and parameters of the transaction that this step belongs to.
@@ -125,16 +124,16 @@ pub enum StepCall<'a> {
         /// The reads to validate and the writes to apply at the primary slot, encoded as for `Prepare`.
         body: &'a [u8],
         /// The slots that the step locks.
-        extent: SlotExtent,
+        extent: CoveredSlots,
     },
     /// [`Step::Run`]: commits a prepared slot.
-    Apply(Transaction),
+    CommitPrepared(Transaction),
     /// [`Step::Drop`]: aborts a prepared slot.
     Abort(Transaction),
     /// [`Step::Resolve`]: returns the transaction's decision, aborting it if there is none.
-    Resolve(Transaction),
+    ResolveDecision(Transaction),
     /// [`Step::Forget`]: removes the record of the transaction's decision.
-    Forget(Transaction),
+    RemoveDecision(Transaction),
     /// The step's arguments are invalid, or (`None`) its name is unknown.
     Malformed(Option<Step>),
 }
@@ -142,22 +141,22 @@ pub enum StepCall<'a> {
 /// The header of a transaction step, which identifies the transaction and carries its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepHeader {
-    /// The attempt that the step belongs to.
+    /// The transaction attempt that this request belongs to.
     pub transaction: Transaction,
-    /// The lock queue ticket and the timestamp. Absent before cluster version 5.
+    /// The transaction's lock queue ticket and its proposed timestamp. `None` before cluster version 5.
     pub params: Option<StepParams>,
-    /// Whether the step has the [`GROUPED`] prefix, and so covers all of the transaction's slots in the group.
-    pub is_grouped: bool,
+    /// Whether the request covers all of the transaction's slots in the group, as marked by the [`GROUPED`] prefix.
+    pub covers_group: bool,
 }
 
-/// The slots that a step covers, starting at the slot that receives it.
+/// The slots that a coordinator's request applies to, starting at the slot that it is sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotExtent {
-    /// Only the receiving slot.
+pub enum CoveredSlots {
+    /// Only the slot that the request is sent to.
     Slot,
-    /// The range from the receiving slot to this slot, inclusive.
+    /// All slots from the one that receives the request up to the given slot, inclusive.
     Range(Slot),
-    /// A range with an invalid end. Decoding accepts it, because `COMMIT` must check its fencing token first.
+    /// A slot range with an invalid end. It is rejected only later, as `COMMIT` must check its fencing token first.
     Malformed,
 }
 
@@ -175,36 +174,36 @@ pub enum LockCall<'a> {
         /// The lock's unique ID.
         nonce: u64,
         /// The ID of the pipelines' lock queue entry, if they have one.
-        ticket: u64,
+        queue_ticket: u64,
         /// The keys to lock, encoded.
         keys: &'a [u8],
-        /// The subset of `keys` that more than one command uses.
+        /// The subset of `keys` that more than one of the pipelined commands uses.
         repeated_keys: &'a [u8],
     },
     /// [`LockOp::Watch`] for a blocking command: adds its client to the wait queues of its keys.
-    Watch {
+    WaitForKeys {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
         /// When the client began to wait.
-        start: u64,
+        waiting_since: u64,
         /// The milliseconds until the client's timeout.
-        left_ms: u64,
+        remaining_ms: u64,
         /// The blocking command, restricted to its keys in this group.
         command: CallArgs<'a>,
     },
     /// Waits for the stored result of an idempotent (`ONCE`) command, which a duplicate of the command may complete.
-    WatchOnce {
+    WaitForOnceResult {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
         /// The milliseconds until the client's timeout.
         remaining_ms: u64,
         /// The idempotency token of the `ONCE` command.
         token: &'a [u8],
-        /// The sequence number of the `ONCE` command, in decimal.
+        /// The sequence number of the at-most-once (`ONCE`) command, in decimal.
         sequence: &'a [u8],
     },
     /// Removes the blocked client with this ID from its wait queues.
-    Unwatch(&'a [u8]),
+    CancelWait(&'a [u8]),
     /// The lock operation's arguments are invalid. Holds `None` if the operation itself is unknown.
     Malformed(Option<LockOp>),
 }
@@ -214,48 +213,48 @@ impl<'a> Envelope<'a> {
     #[inline]
     pub fn read(args: CallArgs<'a>) -> Option<Self> {
         Some(match args {
-            [CROSS, rest @ ..] => Self::Step(StepCall::read(rest)),
-            [LOCKS_COMMAND, rest @ ..] => Self::Locks(LockCall::read(rest)),
+            [CROSS, rest @ ..] => Self::TxnStep(StepCall::read(rest)),
+            [LOCKS_COMMAND, rest @ ..] => Self::LockRequest(LockCall::read(rest)),
             [RUNS, firsts, call @ ..] if !call.is_empty() => Self::WholeKeyspace(firsts, call),
-            [EACH, calls @ ..] => Self::SharedCalls(calls),
+            [EACH, calls @ ..] => Self::MultiClientCalls(calls),
             [TRACK_READS_PREFIX, call @ ..] if !call.is_empty() => Self::TrackReads(call),
             [SERVE_COMMAND, id, call @ ..] => Self::ServeWaiters(id, call),
             [SOURCES, list, call @ ..] => Self::ScriptSources(list, call),
             [UNTOUCHED, call @ ..] if !call.is_empty() => Self::NoTouch(call),
             [b"ONCE", _, _, _, call @ ..] => Self::AtMostOnce(call),
-            [b"BLOCK", step, id, call @ ..] => Self::BlockingWait { step, id, call },
+            [b"BLOCK", subcommand, id, call @ ..] => Self::BlockingWait { subcommand, id, call },
             _ => return None,
         })
     }
 
     /// Returns the client's command inside this envelope, if the envelope is only a wrapper around one.
     pub const fn wrapped_call(&self) -> Option<CallArgs<'a>> {
-        use StepCall::{Read, ReadAge, RunIfLocal, UnderLock};
+        use StepCall::{Read, ReadAge, RunIfLocal, RunUnderLock};
         match *self {
             Self::WholeKeyspace(_, call)
             | Self::TrackReads(call)
             | Self::AtMostOnce(call)
-            | Self::Step(RunIfLocal(call) | Read(call) | ReadAge(call) | UnderLock { call, .. }) => {
-                Some(call)
-            }
+            | Self::TxnStep(
+                RunIfLocal(call) | Read(call) | ReadAge(call) | RunUnderLock { call, .. },
+            ) => Some(call),
             _ => None,
         }
     }
 }
 
 impl<'a> StepCall<'a> {
-    /// Decodes the arguments after `CROSS`.
+    /// Decodes the arguments of `CROSS`, the internal command that carries the steps of cross-group transactions.
     fn read(args: CallArgs<'a>) -> Self {
         let Some(step) = args.first().and_then(|name| Step::named(name)) else {
-            return Self::read_grouped(args).unwrap_or(Self::Malformed(None));
+            return Self::decode_group_step(args).unwrap_or(Self::Malformed(None));
         };
         Self::read_step(step, &args[1..]).unwrap_or(Self::Malformed(Some(step)))
     }
 
-    fn read_grouped(args: CallArgs<'a>) -> Option<Self> {
+    fn decode_group_step(args: CallArgs<'a>) -> Option<Self> {
         let [GROUPED, name, header, rest @ ..] = args else { return None };
         let (step, header) =
-            (Step::named(name)?, StepHeader { is_grouped: true, ..StepHeader::read(header)? });
+            (Step::named(name)?, StepHeader { covers_group: true, ..StepHeader::read(header)? });
         match (step, rest) {
             (Step::Try | Step::TryHolding, [votes, delegates, call @ ..]) if !call.is_empty() => {
                 let locks_primary = step == Step::TryHolding;
@@ -272,7 +271,7 @@ impl<'a> StepCall<'a> {
     pub const fn header(&self) -> Option<&StepHeader> {
         match self {
             Self::Try { header, .. }
-            | Self::Hold(header, ..)
+            | Self::PrepareCommands(header, ..)
             | Self::Prepare(header, ..)
             | Self::Commit { header, .. } => Some(header),
             _ => None,
@@ -288,7 +287,7 @@ impl<'a> StepCall<'a> {
             (Step::Age, _) => Self::ReadAge(args),
             (Step::Past, []) => Self::ReadAfter { awaited_locks: None, call: args },
             (Step::Past, call) => Self::ReadAfter { awaited_locks: Some(first), call },
-            (Step::Within, call @ [_, ..]) => Self::UnderLock { nonce: to_u64(first), call },
+            (Step::Within, call @ [_, ..]) => Self::RunUnderLock { nonce: to_u64(first), call },
             (Step::Release, []) => Self::UnlockPipeline(to_u64(first)?),
             (Step::Claim, [keys]) => Self::LockPipeline(to_u64(first)?, keys),
             _ => Self::read_transaction_step(step, StepHeader::read(first)?, rest)?,
@@ -302,19 +301,25 @@ impl<'a> StepCall<'a> {
                 Self::Try { header, locks_primary, votes, delegates: &[], call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
-                Self::Hold(header, requests, SlotExtent::read(last))
+                Self::PrepareCommands(header, requests, CoveredSlots::read(last))
             }
-            (Step::Ask, [body, last @ ..]) => Self::TrialRead(header, body, SlotExtent::read(last)),
+            (Step::Ask, [body, last @ ..]) => {
+                Self::TrialRead(header, body, CoveredSlots::read(last))
+            }
             (Step::Prepare, [body, last @ ..]) => {
-                Self::Prepare(header, body, SlotExtent::read(last))
+                Self::Prepare(header, body, CoveredSlots::read(last))
             }
-            (Step::Commit, [written, commit_calls, body, last @ ..]) => {
-                Self::Commit { header, written, commit_calls, body, extent: SlotExtent::read(last) }
-            }
-            (Step::Run, []) => Self::Apply(header.transaction),
+            (Step::Commit, [written, commit_calls, body, last @ ..]) => Self::Commit {
+                header,
+                written,
+                commit_calls,
+                body,
+                extent: CoveredSlots::read(last),
+            },
+            (Step::Run, []) => Self::CommitPrepared(header.transaction),
             (Step::Drop, []) => Self::Abort(header.transaction),
-            (Step::Resolve, []) => Self::Resolve(header.transaction),
-            (Step::Forget, []) => Self::Forget(header.transaction),
+            (Step::Resolve, []) => Self::ResolveDecision(header.transaction),
+            (Step::Forget, []) => Self::RemoveDecision(header.transaction),
             _ => return None,
         })
     }
@@ -323,11 +328,11 @@ impl<'a> StepCall<'a> {
 impl StepHeader {
     fn read(mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
-        Some(Self { transaction, params: StepParams::take(&mut bytes), is_grouped: false })
+        Some(Self { transaction, params: StepParams::decode(&mut bytes), covers_group: false })
     }
 }
 
-impl SlotExtent {
+impl CoveredSlots {
     fn read(args: CallArgs<'_>) -> Self {
         match *args {
             [] => Self::Slot,
@@ -337,42 +342,48 @@ impl SlotExtent {
 }
 
 impl<'a> LockCall<'a> {
-    /// Decodes the arguments after `LOCKS`.
+    /// Decodes the arguments of `LOCKS`, the internal command that carries requests to a group's lock table.
     fn read(args: CallArgs<'a>) -> Self {
         let verb = args.first().and_then(|name| LockOp::parse(name));
-        verb.and_then(|verb| Self::read_verb(verb, &args[1..])).unwrap_or(Self::Malformed(verb))
+        verb.and_then(|verb| Self::decode_operation(verb, &args[1..]))
+            .unwrap_or(Self::Malformed(verb))
     }
 
-    fn read_verb(verb: LockOp, args: CallArgs<'a>) -> Option<Self> {
+    fn decode_operation(verb: LockOp, args: CallArgs<'a>) -> Option<Self> {
         Some(match (verb, args) {
             (LockOp::Enqueue, [ticket, keys]) => Self::QueueCommands(to_u64(ticket)?, keys),
             (LockOp::QueueForLock, [ticket, keys]) => Self::QueueForLock(to_u64(ticket)?, keys),
             (LockOp::LeaveQueue, [ticket]) => Self::LeaveQueue(to_u64(ticket)?),
             (LockOp::Lock, [nonce, ticket, keys, repeated_keys]) => Self::Acquire {
                 nonce: to_u64(nonce)?,
-                ticket: to_u64(ticket)?,
+                queue_ticket: to_u64(ticket)?,
                 keys,
                 repeated_keys,
             },
             (LockOp::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
-                Self::WatchOnce { id, remaining_ms: to_u64(left_ms)?, token, sequence }
+                Self::WaitForOnceResult { id, remaining_ms: to_u64(left_ms)?, token, sequence }
             }
             (LockOp::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
-                Self::Watch { id, start: to_u64(since)?, left_ms: to_u64(left_ms)?, command }
+                Self::WaitForKeys {
+                    id,
+                    waiting_since: to_u64(since)?,
+                    remaining_ms: to_u64(left_ms)?,
+                    command,
+                }
             }
-            (LockOp::Unwatch, [id]) => Self::Unwatch(id),
+            (LockOp::Unwatch, [id]) => Self::CancelWait(id),
             _ => return None,
         })
     }
 }
 
-/// Parses only the step and transaction at the start of an encoded call, without splitting it into arguments.
+/// Parses only the request type and transaction ID of a coordinator's request, without splitting its arguments.
 pub fn transaction_step(call: &[u8]) -> Option<(Step, Transaction)> {
     let (step, mut rest) = Step::split(call)?;
     Some((step, Transaction::take(&mut take_argument(&mut rest)?)?))
 }
 
-/// Splits an encoded `CROSS IN` call into its lock nonce and the wrapped call.
+/// Splits a `CROSS IN` request, which runs a command under a pipeline's lock, into the lock's ID and the command.
 #[inline]
 pub fn split_locked_call(call: &[u8]) -> Option<(u64, &[u8])> {
     let (nonce, rest) =
@@ -380,31 +391,31 @@ pub fn split_locked_call(call: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_le_bytes(*nonce), rest))
 }
 
-/// Returns the call wrapped in an encoded `CROSS AGE`.
+/// Returns the read inside a `CROSS AGE` request, which also asks for the log index of its keys' last possible change.
 #[inline]
 pub fn strip_age_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x03\0\0\0AGE")
 }
 
-/// Returns the call wrapped in an encoded `CROSS LOCAL`.
+/// Returns the command inside a `CROSS LOCAL` request, which runs it only if one group has all its keys.
 #[inline]
 pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
 }
 
 /// Whether an encoded call is a read that [needs no proof](StepParams::allows_stale_read) that its replica is up to date.
-pub fn is_provisional_read(call: &[u8]) -> bool {
+pub fn allows_stale_read(call: &[u8]) -> bool {
     let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
     let params = take_argument(&mut rest).and_then(StepHeader::read).and_then(|it| it.params);
     params.is_some_and(|it| it.allows_stale_read)
 }
 
-/// Returns the waiter ID argument of any `BLOCK` or `LOCKS` call.
+/// Returns the waiting client's ID from an internal blocking (`BLOCK`) or lock table (`LOCKS`) command.
 pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
     if let [b"BLOCK" | LOCKS_COMMAND, _, id, ..] = *args { Some(id) } else { None }
 }
 
-/// Returns the call inside a `ONCE` envelope, or `args` if there is no such envelope.
+/// Strips the at-most-once (`ONCE`) wrapper from a command's arguments, if they have one.
 pub fn strip_once_envelope(args: CallArgs<'_>) -> CallArgs<'_> {
     if let Some(Envelope::AtMostOnce(call)) = Envelope::read(args) { call } else { args }
 }

@@ -15,7 +15,7 @@ pub struct Keepers {
     primary_slot: Slot,
     /// Sorted pairs of a slot and the slot that represents its group.
     by_slot: Vec<[Slot; 2]>,
-    /// The delegate slot of each group, by group number. Only the coordinator fills this in.
+    /// The slot that represents each group in the transaction, by group number. Only the coordinator fills this in.
     groups: BTreeMap<u32, Slot>,
 }
 
@@ -29,7 +29,8 @@ impl Keepers {
         Self { primary_slot, by_slot: vec![[primary_slot; 2]], groups }
     }
 
-    /// Adds a slot of `group` and returns its delegate, which never changes, as it may hold the slot's locks.
+    /// Adds a slot of `group`, and returns the slot that represents it in the transaction. That choice never changes,
+    /// because the representative may already hold the slot's locks.
     pub fn add(&mut self, slot: Slot, group: u32) -> Slot {
         match self.by_slot.binary_search_by_key(&slot, |it| it[0]) {
             Ok(at) => self.by_slot[at][1],
@@ -51,12 +52,12 @@ impl Keepers {
         self.by_slot.binary_search_by_key(&slot, |it| it[0]).ok().map(|at| self.by_slot[at][1])
     }
 
-    /// Returns the slots whose delegate satisfies `chosen`, in ascending order.
+    /// Returns, in ascending order, the slots for which `chosen` accepts the slot that represents their group.
     pub fn represented_slots(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
         self.by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
     }
 
-    /// Encodes each slot with its delegate.
+    /// Encodes each slot together with the slot that represents its group in the transaction.
     pub fn to_bytes(&self) -> Vec<u8> {
         bytes_of(self.by_slot.as_flattened())
     }

@@ -1,8 +1,8 @@
-//! The calls of a group's lock table, from cluster version 5 on (`schema/across.md`).
+//! The requests and replies of a group's lock table, from cluster version 5 on (`schema/across.md`).
 
 use sunstar_base::call::call_of;
 
-/// The first argument of every call to the lock table.
+/// The name of the internal command that carries all requests to a group's lock table.
 pub const LOCKS_COMMAND: &[u8] = b"LOCKS";
 
 /// The reply to a client that has reached the front of the lock queue.
@@ -12,12 +12,13 @@ pub const FREE: &[u8] = b"+FREE\r\n";
 pub const WAITING_PREFIX: &[u8] = b"+WAITING ";
 
 /// The prefix of the wait reply if the lock has outlived its lease, so that it may not be released soon.
-pub const OVERDUE_PREFIX: &[u8] = b"+WAITING overdue ";
+pub const LEASE_OVERDUE_PREFIX: &[u8] = b"+WAITING overdue ";
 
 /// The prefix of the reply to [`LockOp::Lock`]. The keys that could not be locked follow.
 pub const ACQUIRED_PREFIX: &[u8] = &[17];
 
-/// The prefix of the reply to [`LockOp::Watch`] if a key was reserved. The key's position follows, in decimal.
+/// The reply prefix telling a blocked client ([`LockOp::Watch`]) that a key is ready and reserved for it. The key's
+/// position follows, in decimal.
 pub const KEY_READY_PREFIX: &[u8] = b"+READY ";
 
 /// An operation on a group's lock table.
@@ -52,7 +53,7 @@ impl LockOp {
         OP_NAMES.iter().find(|(_, op_name)| *op_name == name).map(|&(verb, _)| verb)
     }
 
-    /// Encodes a `LOCKS` call of this operation with `args`.
+    /// Encodes this operation with `args` as a request to a group's lock table (the internal `LOCKS` command).
     pub fn encode(self, args: &[&[u8]]) -> Vec<u8> {
         call_of([LOCKS_COMMAND, OP_NAMES[self as usize].1].iter().chain(args))
     }
@@ -63,7 +64,7 @@ pub const fn lock_queue_ticket(since: u64, nonce: u64) -> u64 {
     since << 11 | nonce >> 53
 }
 
-/// The wildcard for the lock owner ID that precedes the keys in a wait request. It matches all locks on the keys.
+/// The lock owner ID that makes a request wait for all locks on its keys, instead of for one owner's locks.
 pub const ANY_OWNER: [u8; 8] = [0; 8];
 
 /// The `+WAITING` reply, which reports that a client was queued and when it must renew its wait.
@@ -80,17 +81,18 @@ impl WaitNotice {
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
         let fields = reply.strip_prefix(WAITING_PREFIX)?;
-        let fields = str::from_utf8(reply.strip_prefix(OVERDUE_PREFIX).unwrap_or(fields)).ok()?;
+        let fields =
+            str::from_utf8(reply.strip_prefix(LEASE_OVERDUE_PREFIX).unwrap_or(fields)).ok()?;
         let (token, pause_ms) = fields.trim_end().split_once(' ')?;
         Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
     }
 
-    /// Encodes the `+WAITING` reply with its wake-up token and renewal delay.
+    /// Encodes the `+WAITING` reply to a queued client: its wake-up token, and how soon it must renew its wait.
     pub fn encode(self) -> Vec<u8> {
         self.encode_with_prefix(WAITING_PREFIX)
     }
 
-    /// Encodes the wait reply with the prefix `head`, which is `WAITING_PREFIX` or [`OVERDUE_PREFIX`].
+    /// Encodes the wait reply with the prefix `head`, which is `WAITING_PREFIX` or [`LEASE_OVERDUE_PREFIX`].
     pub fn encode_with_prefix(self, head: &[u8]) -> Vec<u8> {
         [head, format!("{} {}\r\n", self.token, self.pause_ms).as_bytes()].concat()
     }

@@ -7,6 +7,6 @@ sunstar_base::planted_bugs! {
     DecisionForgottenEarly,
     /// A transaction is abandoned although its commit was sent.
     AbandonedAfterCommit,
-    /// A read-only trial run validates its keys at a leader that may have been deposed.
+    /// A read-only transaction that ran at the gateway validates its keys at a leader that may have been deposed.
     ValidatedByDeposedLeader,
 }

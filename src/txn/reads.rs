@@ -2,7 +2,8 @@
 
 use sunstar_base::call::{arguments_of, push_argument};
 
-/// The prefix that makes a call report the keys that its scripts read, in `LOCAL` or in a trial run at the gateway.
+/// The prefix that makes a command report the keys that its scripts read, for client-side caching. It applies in a
+/// `LOCAL` step and in a trial run at the gateway.
 pub const TRACK_READS_PREFIX: &[u8] = b"READS";
 
 /// The approximate size limit of the reported keys. Beyond it, the client must drop its whole cache.
@@ -30,7 +31,7 @@ impl ReadKeys {
         bytes
     }
 
-    /// Splits a group's answer into the reply and the keys that were read.
+    /// Splits a group's response into the command's reply and the appended list of keys that its scripts read.
     pub fn split_reply(answer: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
         let (rest, length) = answer.split_last_chunk()?;
         let (reply, keys) =

@@ -10,26 +10,26 @@
 
 use sunstar_base::Slot;
 
-/// The prepare result of a slot whose keys changed after the trial run read them. Otherwise the result is empty.
+/// A slot's prepare result if its keys have changed since the gateway read them. Otherwise the result is empty.
 pub const KEYS_CHANGED: &[u8] = &[1];
 
-/// Per-slot payloads of a step or of its responses.
+/// The encoded requests that a transaction coordinator sends to slots, or their responses, each with its slot.
 pub type SlotPayloads = Vec<(Slot, Vec<u8>)>;
 
 /// The next action that a transaction's trial run at the gateway needs from the coordinator.
 #[derive(Debug)]
 pub enum Cue {
-    /// Send these `ASK` reads. Their results may be stale, because the keys are validated at the end.
+    /// Read keys with these `ASK` requests. The results may be stale, because the transaction validates them later.
     Ask(SlotPayloads),
-    /// Validate the keys of a read-only trial run with these `ASK` reads, whose results must be up to date.
+    /// Send these `ASK` requests, as up-to-date reads, to check that a read-only transaction's keys are unchanged.
     Validate(SlotPayloads),
     /// Store this chunk of a large value in the given slot, with a `PREPARE` step.
     Stage(Slot, Vec<u8>),
-    /// Restart the trial run with all slots locked.
+    /// Lock all slots, then rerun the transaction at the gateway from the start.
     Ranges,
     /// Yield to the event loop, then resume the trial run.
     Pause,
-    /// Commit the finished trial run's plan. The run is resumed only if a key has changed.
+    /// Commit the writes that the transaction made on the gateway's key copies. It runs again only if a key changed.
     Commit(CommitPlan),
     /// The trial run was read-only and has its reply, so there is nothing to commit.
     Done,
@@ -38,7 +38,7 @@ pub enum Cue {
 /// The reads to validate and the writes to commit after a trial run at the gateway.
 #[derive(Debug)]
 pub struct CommitPlan {
-    /// The `PREPARE` payload for each slot. The slots that the trial run wrote come first.
+    /// The encoded reads and writes that each slot receives in its `PREPARE` request. Written slots come first.
     pub payloads: SlotPayloads,
     /// The slots that the trial run wrote.
     pub writers: Vec<Slot>,

@@ -23,22 +23,22 @@ pub const GROUPED: &[u8] = b"GROUPED";
 /// The wire name of [`Step::Within`], which executes a call under a pipeline's lock.
 pub const WITHIN: &[u8] = b"IN";
 
-/// The most keys that one `CLAIM` of cluster version 4 locks.
+/// The most keys that a pipeline may lock with one `CLAIM`, the lock request of cluster version 4.
 pub const CLAIMED_MAX: usize = 4_096;
 
-/// `CROSS`, encoded as the first argument of a call.
+/// The length-prefixed name of `CROSS`, the internal command that carries every transaction step.
 const CROSS_PREFIX: &[u8] = b"\x05\0\0\0CROSS";
 
 /// A request from a transaction coordinator to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Executes the call if this group has all its keys, and none is locked.
+    /// Executes the wrapped command without two-phase commit, if this group has all its keys and none is locked.
     Local,
-    /// Runs a read, and returns its reply with a version stamp of the keys.
+    /// Runs a read, and returns its reply with a combined version of its keys, by which later changes are detected.
     Peek,
-    /// Returns only the version stamp that `Peek` would return.
+    /// Returns only the combined version of a read's keys, as `Peek` would, without the read's reply.
     Stamp,
-    /// Executes the call at its primary slot, if the attached prepare results cover all its requests to other slots.
+    /// Executes the transaction at its primary slot, if attached prepare results hold all it needs from other slots.
     Try,
     /// Like `Try`, but also locks the primary slot's keys if other slots still have to be prepared.
     TryHolding,
@@ -54,13 +54,13 @@ pub enum Step {
     Forget,
     /// Locks whole slots for pipelined commands, skipping keys that are already locked. Only in cluster version 4.
     Claim,
-    /// Executes a call under a pipeline's lock.
+    /// Executes a pipelined command on keys that its pipeline has already locked.
     Within,
     /// Releases a pipeline's lock.
     Release,
     /// Runs a read, and also returns the index of the last log entry that may have changed its keys.
     Age,
-    /// Reads many slots, after the pipeline locks that blocked its first try are released.
+    /// Retries a multi-slot read once pipelines have released the locks that blocked its first attempt.
     Past,
     /// Reads for a trial run at the gateway: describes keys, and executes commands on scratch copies of them.
     Ask,
@@ -97,7 +97,7 @@ impl Step {
         STEP_NAMES.iter().find(|(_, step_name)| *step_name == name).map(|&(step, _)| step)
     }
 
-    /// Encodes the start of this step's call: `CROSS` and the step's name.
+    /// Encodes the start of a request to a slot: the internal command name `CROSS` and this step's name.
     pub fn head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(160);
         call.extend_from_slice(CROSS_PREFIX);
@@ -105,14 +105,14 @@ impl Step {
         call
     }
 
-    /// Encodes the start of this step's call, followed by `transaction`.
+    /// Encodes the start of a request to a slot: the command and step names, then `transaction`.
     pub fn of(self, transaction: &Transaction) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &transaction.to_bytes());
         call
     }
 
-    /// Encodes the start of this step's call, followed by `transaction` and `params`.
+    /// Encodes a request to a slot up to its payload: the command and step names, `transaction` and `params`.
     pub fn on_terms(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
         append_header(self.head(), transaction, params)
     }
@@ -126,12 +126,12 @@ impl Step {
         call
     }
 
-    /// Like [`Self::on_terms`], but the encoded step covers all of the transaction's slots in one group.
+    /// Encodes a request header like [`Self::on_terms`], but for all of the transaction's slots in one group.
     pub fn grouped(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
         append_header(self.grouped_head(), transaction, params)
     }
 
-    /// Encodes the start of this step's call, followed by the `nonce` that identifies a pipeline's lock.
+    /// Encodes the name of this request, followed by the ID (`nonce`) of the pipeline lock that it concerns.
     pub fn of_claim(self, nonce: u64) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &nonce.to_le_bytes());
@@ -149,7 +149,7 @@ impl Step {
         })
     }
 
-    /// The step that an encoded call begins with, and the bytes after its name.
+    /// Splits a coordinator's encoded request into its step type and the bytes after the step's name.
     pub(crate) fn split(call: &[u8]) -> Option<(Self, &[u8])> {
         let mut rest = call.strip_prefix(CROSS_PREFIX)?;
         let first = take_argument(&mut rest)?;

@@ -9,7 +9,7 @@ use sunstar_base::checksum::crc32c;
 use super::damage::differs_by_one_byte;
 use super::field::{put_at, u32_at, u64_at};
 use super::planted::{PlantedBug, is_planted};
-use super::record::{DESCRIPTOR_BYTES, Descriptor, GroupRecord};
+use super::record::{DESCRIPTOR_BYTES, GroupRecord, RecordDescriptor};
 use super::{BLOCK, BatchNumber};
 
 /// The fields of a batch header, except for its sizes and checksums.
@@ -140,7 +140,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the group and index of each entry in the batch. Works even if the payload is damaged.
-    pub(super) fn entries(&self) -> Vec<(GroupId, Index)> {
+    pub(super) fn entry_indices(&self) -> Vec<(GroupId, Index)> {
         self.descriptors().filter_map(|d| Some((d.group(), d.entry_index()?))).collect()
     }
 
@@ -152,7 +152,7 @@ impl<'a> Batch<'a> {
                 .split_at_checked(descriptor.payload_length())
                 .ok_or("a record reaches past the payload section")?;
             rest = tail;
-            descriptor.record(payload).ok_or("a record of unknown kind")
+            descriptor.decode_record(payload).ok_or("a record of unknown kind")
         })
     }
 
@@ -171,13 +171,13 @@ impl<'a> Batch<'a> {
         ours.map(|(descriptor, range)| {
             let payload = self.payload.get(range);
             let payload = payload.ok_or("a record reaches past the payload section")?;
-            descriptor.record(payload).ok_or("a record of unknown kind")
+            descriptor.decode_record(payload).ok_or("a record of unknown kind")
         })
     }
 
     /// Returns the rows of the descriptor table, in order. Works even if the payload is damaged.
-    pub(super) fn descriptors(&self) -> impl Iterator<Item = Descriptor<'a>> + use<'a> {
-        self.descriptor_table.chunks_exact(DESCRIPTOR_BYTES).map(Descriptor)
+    pub(super) fn descriptors(&self) -> impl Iterator<Item = RecordDescriptor<'a>> + use<'a> {
+        self.descriptor_table.chunks_exact(DESCRIPTOR_BYTES).map(RecordDescriptor)
     }
 }
 

@@ -9,7 +9,7 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{Batch, BatchHeader};
-use super::damage::{self, Damage, LossId};
+use super::damage::{self, DamageId, DamagedRange};
 use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::read_span::Extent;
@@ -24,49 +24,49 @@ use super::{
 /// A sequence of batches linked by their header checksums, and the state replayed from them.
 #[derive(Debug, Default)]
 pub(super) struct BatchChain {
-    /// The chain's segments, and the groups that need them.
+    /// The segments that hold these batches, and which groups still need entries in each.
     pub(super) segment_index: SegmentIndex,
-    /// The replayed state of each group, excluding rewritten entries.
+    /// The replayed state of each group, without the entries that were copied forward to free old segments.
     groups: BTreeMap<GroupId, RecoveredGroup>,
     payload_budget: PayloadBudget,
     /// The groups whose entries are currently ignored, because earlier entries are lost.
     group_losses: VecMap<GroupId, GroupLoss>,
-    /// The losses that each group's `LossRecord`s already account for.
-    known_losses: VecMap<GroupId, VecSet<LossId>>,
-    pub(super) damage: Vec<Damage>,
+    /// For each group, the damaged log ranges that its `LossRecord`s already report, so that they are not new damage.
+    known_losses: VecMap<GroupId, VecSet<DamageId>>,
+    pub(super) damage: Vec<DamagedRange>,
     /// Whether batches with unknown contents are lost, so that any group may have lost data.
     pub(super) has_unknown_loss: bool,
-    /// The position of the batch after the chain's end, if that batch was fully written and then damaged.
-    pub(super) damaged_successor: Option<(SegmentId, u64)>,
+    /// The segment and offset of the batch after the last replayed one, if it was fully written and then damaged.
+    pub(super) damaged_next_batch: Option<(SegmentId, u64)>,
     rewritten_entries: VecMap<GroupId, RewrittenEntries>,
     /// Each group's last entry in the segments before the log's start. Those segments are about to be overwritten, so
     /// their entries must be dropped. Otherwise a replica that lost its snapshot would rely on them.
-    pub(super) released_upto: VecMap<GroupId, Index>,
+    pub(super) last_released_indices: VecMap<GroupId, Index>,
     pub(super) last_batch: BatchNumber,
     pub(super) last_crc: u32,
-    /// The process run that wrote the last batch.
+    /// The restart counter of the process that wrote the last replayed batch.
     process_run: u32,
     /// The last batch that contains records.
     pub(super) last_data_batch: BatchNumber,
     pub(super) write_head: Option<WriteHead>,
-    /// The entries of the damaged batch that follows the chain, if known.
+    /// The group and index of each entry in the damaged batch after the last replayed one, if known.
     pub(super) damaged_entries: Vec<(GroupId, Index)>,
     pub(super) batch_count: u64,
     pub(super) replayed_bytes: u64,
-    /// The error that disqualifies this batch chain from being the log, despite valid checksums.
+    /// The error from replaying these batches, if any. They then cannot be the log, despite their valid checksums.
     pub(super) replay_error: Option<LogError>,
 }
 
 /// The results of the first recovery pass, which the second pass needs to read past damage in the log.
 pub(super) struct SalvageBounds {
     pub(super) durable_upto: BatchNumber,
-    /// The first batch and the process run of each segment newer than the one being read.
+    /// For each segment newer than the one being read: its first batch, and which process start wrote it.
     pub(super) later_segments: Vec<(BatchNumber, u32)>,
 }
 
 impl SalvageBounds {
-    /// Whether a later process run started a segment at or before this batch's number, and so discarded the batch as
-    /// torn or damaged.
+    /// Whether the log restarted at or before this batch's number, in a newer segment written after a process restart.
+    /// The batch was then discarded as torn or damaged.
     fn is_superseded(&self, header: &BatchHeader) -> bool {
         self.later_segments
             .iter()
@@ -74,12 +74,13 @@ impl SalvageBounds {
     }
 }
 
-/// A loss that makes recovery ignore a group's later entries.
+/// A gap in one group's records, caused by damage, that makes recovery ignore the group's later entries.
 #[derive(Clone, Copy, Debug)]
 enum GroupLoss {
     /// The entry at this index is lost. Replay resumes with a new entry at or before this index.
     LostEntry(Index),
-    /// Unknown records, which may have replaced entries, are lost. Replay resumes at a record that gives a resume index.
+    /// Batches of unknown contents are lost, and may have replaced the group's entries. Its entries are ignored until a
+    /// record states the index at which its log resumes.
     UnknownRecords,
 }
 
@@ -94,7 +95,7 @@ impl BatchChain {
             && header.process_run >= self.process_run
     }
 
-    pub(super) fn contains(&self, segment: SegmentId) -> bool {
+    pub(super) fn contains_segment(&self, segment: SegmentId) -> bool {
         self.segment_index.segments.iter().any(|held| held.id == segment)
     }
 
@@ -118,7 +119,7 @@ impl BatchChain {
                 break;
             }
             if !batch.payload_is_intact() {
-                self.damaged_entries = batch.entries();
+                self.damaged_entries = batch.entry_indices();
                 break;
             }
             if let Err(reason) = self.replay_batch(offset as u64, &batch, true) {
@@ -129,12 +130,12 @@ impl BatchChain {
             seen(&batch);
             offset += batch.disk_bytes();
         }
-        self.damaged_successor = None;
-        self.detect_damaged_successor(segment, salt, bytes, offset);
+        self.damaged_next_batch = None;
+        self.detect_damaged_next_batch(segment, salt, bytes, offset);
     }
 
-    /// Records `offset` as damaged if the chain's next batch was fully written there and corrupted afterwards.
-    pub(super) fn detect_damaged_successor(
+    /// Records `offset` as damaged if the next expected batch was fully written there and corrupted afterwards.
+    pub(super) fn detect_damaged_next_batch(
         &mut self,
         segment: SegmentId,
         salt: u64,
@@ -145,7 +146,7 @@ impl BatchChain {
         if self.batch_count > 0
             && damage::is_batch_damaged(rest, salt, self.last_batch.next(), self.last_crc)
         {
-            self.damaged_successor = Some((segment, offset as u64));
+            self.damaged_next_batch = Some((segment, offset as u64));
         }
     }
 
@@ -182,12 +183,12 @@ impl BatchChain {
             }
             offset += batch.disk_bytes();
             self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
-            self.damaged_successor = None;
-            self.detect_damaged_successor(segment, salt, bytes, offset);
+            self.damaged_next_batch = None;
+            self.detect_damaged_next_batch(segment, salt, bytes, offset);
         }
     }
 
-    /// Whether `batch` continues a damaged log, either directly or after lost batches.
+    /// Whether recovery of a damaged log may replay `batch` next, either directly or by skipping lost batches.
     fn can_salvage(&self, batch: &Batch<'_>, bounds: &SalvageBounds) -> bool {
         let (header, upto) = (&batch.header, bounds.durable_upto);
         let follows = self.batch_count == 0 || self.is_followed_by(header);
@@ -209,17 +210,22 @@ impl BatchChain {
             return self.replay_batch(at, batch, batch.header.number <= upto);
         }
         let number = batch.header.number;
-        let lost_entries = Some(batch.entries());
-        let damage =
-            Damage { segment, offset: at, first_batch: number, last_batch: number, lost_entries };
+        let lost_entries = Some(batch.entry_indices());
+        let damage = DamagedRange {
+            segment,
+            offset: at,
+            first_batch: number,
+            last_batch: number,
+            lost_entries,
+        };
         self.damage.push(damage);
         self.record_extent(at, batch)?;
         for descriptor in batch.descriptors() {
             if let Some(index) = descriptor.entry_index() {
-                self.mark_entry_lost(descriptor.group(), index, descriptor.is_copy());
+                self.mark_entry_lost(descriptor.group(), index, descriptor.is_entry_copy());
                 continue;
             }
-            let record = descriptor.record(&[]).ok_or("a record of unknown kind")?;
+            let record = descriptor.decode_record(&[]).ok_or("a record of unknown kind")?;
             self.replay_record(number, record, true)?;
         }
         self.advance_past_batch(batch);
@@ -229,7 +235,13 @@ impl BatchChain {
     /// Records the batches up to `last_batch` as lost. Their contents are unknown, so every group is affected.
     pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
         let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
-        self.damage.push(Damage { segment, offset, first_batch, last_batch, lost_entries: None });
+        self.damage.push(DamagedRange {
+            segment,
+            offset,
+            first_batch,
+            last_batch,
+            lost_entries: None,
+        });
         self.has_unknown_loss = true;
         for (&group, recovered) in &mut self.groups {
             self.group_losses.insert(group, GroupLoss::UnknownRecords);
@@ -238,7 +250,7 @@ impl BatchChain {
         }
     }
 
-    /// Records the loss of one entry, or of a copy of it.
+    /// Records that an entry is unreadable. If `copy`, the damaged record is a rewrite of an earlier entry.
     fn mark_entry_lost(&mut self, group: GroupId, index: Index, copy: bool) {
         if copy {
             self.group_or_insert(group);
@@ -300,7 +312,7 @@ impl BatchChain {
         Ok(())
     }
 
-    /// Replays one record unless an earlier loss voids it. `durable` is whether it is known to have been durable.
+    /// Replays one record, unless it depends on lost records. `durable` is whether it is known to have been durable.
     fn replay_record(
         &mut self,
         batch: BatchNumber,
@@ -322,13 +334,14 @@ impl BatchChain {
 
     /// Whether the group's `LossRecord`s account for all damage to the group found so far.
     fn all_losses_logged(&self, group: GroupId) -> bool {
-        let known = |damage: &Damage| {
+        let known = |damage: &DamagedRange| {
             self.known_losses.get(&group).is_some_and(|known| known.contains(&damage.loss_id()))
         };
         self.damage.iter().filter(|damage| damage.may_affect(group)).all(known)
     }
 
-    /// Returns whether a record can be replayed despite earlier losses. Clears the group's loss if the record repairs it.
+    /// Whether a record can be replayed although earlier records of its group are lost. Clears the group's `GroupLoss`
+    /// if the record closes the gap.
     fn admit_record(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
         let hole = self.group_losses.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
@@ -343,7 +356,7 @@ impl BatchChain {
             (Record::DataLoss(loss_record, _), GroupLoss::UnknownRecords) => {
                 loss_record.resume_after < Index(u64::MAX) && self.all_losses_logged(group)
             }
-            (Record::Reset(_) | Record::Retired, _) => true,
+            (Record::Reset(_) | Record::GroupRetired, _) => true,
             (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
@@ -381,12 +394,12 @@ impl BatchChain {
             Record::EntryCopy(entry) if is_planted(PlantedBug::CopyReplaces) => {
                 append_entry(&mut group.entries, entry);
             }
-            Record::EntryCopy(entry) => copies.add(entry),
+            Record::EntryCopy(entry) => copies.add_intact_copy(entry),
             Record::HardState(state) => {
                 group.hard_state = Some(state);
                 group.votes_lost &= !durable;
             }
-            // A repeated reset reaches this point only if the original reset record is missing.
+            // A reset that is repeated at a segment's start is applied here only if the original reset record is missing.
             Record::RepeatedReset(mark) | Record::Reset(mark) => {
                 group.last_reset = Some(mark);
                 group.retired = false;
@@ -395,7 +408,7 @@ impl BatchChain {
                 }
                 *copies = RewrittenEntries::default();
             }
-            Record::Retired => {
+            Record::GroupRetired => {
                 group.last_reset = None;
                 group.retired = true;
                 group.data_loss = LossRecord::for_retired_group(group.data_loss);
@@ -406,7 +419,8 @@ impl BatchChain {
                 group.data_loss = Some(loss);
                 if loss.resume_after < Index(u64::MAX) {
                     if known {
-                        // The data-loss record accounts for all of the group's earlier losses.
+                        // Clear the loss flags, because this data-loss record already covers all of the group's damage
+                        // found so far.
                         (group.entries_lost, group.votes_lost) = (false, false);
                         copies.forget_damage();
                     }
@@ -420,14 +434,14 @@ impl BatchChain {
         }
     }
 
-    /// Takes the replayed state of each group, with rewritten entries merged in.
+    /// Takes each group's replayed state, including the entries that were copied forward to free old segments.
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
         let copies = std::mem::take(&mut self.rewritten_entries).into_iter();
         for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
             let recovered = self.groups.entry(group).or_default();
             recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
         }
-        for (group, last) in std::mem::take(&mut self.released_upto) {
+        for (group, last) in std::mem::take(&mut self.last_released_indices) {
             let entries = &mut self.groups.entry(group).or_default().entries;
             entries.drain(..entries.partition_point(|entry| entry.index <= last));
         }

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index};
 
-use super::damage::LossId;
+use super::damage::DamageId;
 use super::record::{GroupRecord, Record};
 use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, SegmentId, SegmentWrite};
 
@@ -22,7 +22,7 @@ use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, Segment
 #[derive(Debug, PartialEq, Eq)]
 pub enum BuildStep {
     /// Create the segment's file, full of zeros.
-    Create(SegmentId),
+    CreateSegment(SegmentId),
     /// Write to a segment. The write need not be durable until the log is complete.
     Write(SegmentWrite),
 }
@@ -31,13 +31,13 @@ pub enum BuildStep {
 #[derive(Debug)]
 pub struct LogBuilder<I> {
     log: Log,
-    /// The groups that are not staged yet.
+    /// The groups whose records have yet to be added to the new log.
     groups: I,
-    /// The current group's records that are not staged yet.
+    /// The records of the group being copied that have yet to be added to the new log.
     records: VecDeque<GroupRecord>,
-    /// The steps not yet returned to the caller.
-    steps: VecDeque<BuildStep>,
-    /// A reusable buffer for the log's writes. Empty between steps.
+    /// The file operations (segment creations and writes) that the iterator has yet to yield.
+    pending_steps: VecDeque<BuildStep>,
+    /// A reusable buffer that collects segment writes until they are queued as `BuildStep`s.
     write_buffer: Vec<SegmentWrite>,
 }
 
@@ -51,13 +51,13 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
             log: Log::new(config),
             groups: groups.into_iter(),
             records: VecDeque::new(),
-            steps: VecDeque::new(),
+            pending_steps: VecDeque::new(),
             write_buffer: Vec::new(),
         }
     }
 
     /// Stages enough records for one batch. Returns false if no records are left.
-    fn stage(&mut self) -> bool {
+    fn stage_batch(&mut self) -> bool {
         while self.log.staged_bytes() < BATCH_BYTES_MAX {
             if let Some(record) = self.records.pop_front() {
                 self.log.stage(record.group, record.record);
@@ -71,25 +71,25 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
         self.log.has_staged()
     }
 
-    /// Seals the staged records as a batch, or requests the segment needed for that.
-    fn seal(&mut self) {
+    /// Encodes the buffered records as one batch, or requests a new segment file if there is no space for it.
+    fn seal_batch(&mut self) {
         if self.log.seal_batch(&mut self.write_buffer).is_none() {
             let mut wanted = Vec::new();
             self.log.segments_to_create(&mut wanted);
             assert!(!wanted.is_empty(), "what is staged fits a segment, and none is there");
             for segment in wanted {
-                self.steps.push_back(BuildStep::Create(segment));
+                self.pending_steps.push_back(BuildStep::CreateSegment(segment));
                 self.log.segment_ready(segment);
             }
         }
         self.queue_writes();
     }
 
-    /// Queues the writes as steps and marks them complete, because the caller performs steps in order.
+    /// Queues the segment writes for the caller. They count as complete at once, because it performs them in order.
     fn queue_writes(&mut self) {
         for write in self.write_buffer.drain(..) {
             self.log.write_completed(write.id);
-            self.steps.push_back(BuildStep::Write(write));
+            self.pending_steps.push_back(BuildStep::Write(write));
         }
     }
 }
@@ -98,28 +98,28 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
     type Item = BuildStep;
 
     fn next(&mut self) -> Option<BuildStep> {
-        while self.steps.is_empty() {
-            if self.stage() {
-                self.seal();
+        while self.pending_steps.is_empty() {
+            if self.stage_batch() {
+                self.seal_batch();
             } else if self.log.seal_closing_batch(&mut self.write_buffer).is_some() {
                 self.queue_writes();
             } else {
                 return None;
             }
         }
-        self.steps.pop_front()
+        self.pending_steps.pop_front()
     }
 }
 
-/// Returns records whose replay reproduces `found`.
+/// Returns the log records that, when replayed, reproduce the recovered group state `found`.
 fn records_to_rebuild(found: RecoveredGroup) -> impl Iterator<Item = Record> {
     let kind = found.loss_kind();
     let RecoveredGroup { hard_state, last_reset, retired, entries, .. } = found;
     let loss = kind.map(|kind| LossRecord { kind, resume_after: Index(u64::MAX) });
-    let loss = loss.map(|loss| Record::DataLoss(loss, LossId::NONE));
+    let loss = loss.map(|loss| Record::DataLoss(loss, DamageId::NONE));
     let state = hard_state.map(Record::HardState).into_iter();
     let reset = last_reset.map(Record::RepeatedReset).into_iter();
-    let retired = retired.then_some(Record::Retired).into_iter();
+    let retired = retired.then_some(Record::GroupRetired).into_iter();
     let entries = entries.into_iter().map(Record::Entry);
     state.chain(reset).chain(retired).chain(entries).chain(loss)
 }

@@ -7,7 +7,7 @@ use super::{LogOwner, segment};
 #[derive(Clone, Copy, Debug)]
 pub struct LogConfig {
     /// The owner of the log.
-    pub identity: LogOwner,
+    pub owner: LogOwner,
     /// The size of each segment file: at least 8 whole blocks, and [`super::SEGMENT_BYTES_MIN`] in production.
     pub segment_bytes: u64,
     /// The seed of the segment salts. Constant for a log, and secret, so that no payload can imitate a batch.
@@ -26,8 +26,8 @@ impl LogConfig {
         segment::sequence_from_salt(self.core_seed(), salt, run)
     }
 
-    /// The seed of this log, which differs from those of the node's other cores.
+    /// Returns the seed for this log's segment salts, which differs from those of the node's other cores.
     pub(super) fn core_seed(&self) -> u64 {
-        self.seed ^ u64::from(self.identity.core.0) << 48
+        self.seed ^ u64::from(self.owner.core.0) << 48
     }
 }

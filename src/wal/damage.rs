@@ -26,20 +26,20 @@ use super::{BatchNumber, SegmentId};
 
 /// A range of lost batches in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct DamagedRange {
     /// The segment that contains the damage.
     pub segment: SegmentId,
     /// The offset in the segment at which the damage begins.
     pub offset: u64,
     /// The first batch that is lost.
     pub first_batch: BatchNumber,
-    /// The last batch that is lost.
+    /// The last batch in the range of lost batches.
     pub last_batch: BatchNumber,
     /// The lost entries, if the batch header was readable. In that case nothing else is lost.
     pub lost_entries: Option<Vec<(GroupId, Index)>>,
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for DamagedRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { segment, offset, first_batch: first, last_batch: last, .. } = self;
         write!(f, "{segment}, offset {offset}: batches {first} to {last} are damaged; ")?;
@@ -51,18 +51,18 @@ impl fmt::Display for Damage {
     }
 }
 
-/// A fingerprint of one `Damage`, by which a data-loss record names the damage that it covers. 0 means none.
+/// A fingerprint of one `DamagedRange`, by which a data-loss record names the damage that it covers. 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LossId(pub(super) u64);
+pub(super) struct DamageId(pub(super) u64);
 
-impl LossId {
+impl DamageId {
     pub(super) const NONE: Self = Self(0);
 }
 
-impl Damage {
-    pub(super) fn loss_id(&self) -> LossId {
+impl DamagedRange {
+    pub(super) fn loss_id(&self) -> DamageId {
         let last = self.last_batch.0 << 1 | u64::from(self.lost_entries.is_some());
-        LossId(mix_bits(mix_bits(self.first_batch.0) ^ last).max(1))
+        DamageId(mix_bits(mix_bits(self.first_batch.0) ^ last).max(1))
     }
 
     /// Whether this damage may have destroyed a record of `group`.
@@ -90,7 +90,7 @@ fn is_header_damaged(bytes: &[u8]) -> bool {
         return true;
     }
     let right = |bytes: &[u8]| batch::header_is_intact(bytes);
-    // The wrong byte may be in the record count, in which case the table ends elsewhere.
+    // The corrupt byte may be in the record count, which changes how many bytes the header checksum covers.
     let miscounted = batch::RECORD_COUNT_RANGE.into_iter().any(|at| {
         let mut head = bytes.to_vec();
         (0..=u8::MAX).any(|value| {

@@ -27,13 +27,13 @@ use super::{BLOCK, BatchNumber, LogConfig};
 pub struct EndMark {
     config: LogConfig,
     /// The batch in each of the file's two slots; `None` for a slot that is not valid.
-    slots: [Option<BatchNumber>; 2],
-    /// Why a slot that is not blank was ignored when the file was read.
+    stored_batches: [Option<BatchNumber>; 2],
+    /// Why one of the file's two copies of the mark was ignored when read. A blank copy is not a fault.
     fault: Option<EndMarkFault>,
-    /// The slot and the batch of the write in flight.
+    /// The write in flight: which of the file's two copies it overwrites, and the batch number that it stores.
     pending_write: Option<(usize, BatchNumber)>,
-    /// The earliest time of the next write; advanced by `poll`.
-    due_at: Time,
+    /// The earliest time at which `poll` may write the end mark file again.
+    next_write_at: Time,
 }
 
 /// A write to the end mark's file, to perform durably.
@@ -48,10 +48,10 @@ pub struct EndMarkWrite {
 /// Why one of the two copies (slots) in the end mark file is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndMarkFault {
-    /// The slot's length, magic or checksum is wrong.
+    /// This copy of the end mark has a wrong length, magic or checksum.
     #[error("a slot of the log's end mark is damaged")]
     Damaged,
-    /// The slot has this unknown format version.
+    /// This copy of the end mark has the given unknown format version.
     #[error("a slot of the log's end mark has the unknown format version {0}")]
     UnknownVersion(u32),
     /// The slot was written for another log.
@@ -69,11 +69,16 @@ impl EndMark {
     /// The minimum time between end mark writes. A durable batch is recorded within a second, unless a write is slower.
     pub const WRITE_INTERVAL: Micros = Micros::from_millis(400);
 
-    /// Reads the mark of the log with this configuration. `file` is empty if there is none.
+    /// Parses the end mark file of the log with this configuration. `file` is empty if the file does not exist.
     pub fn read(config: LogConfig, file: &[u8]) -> Self {
-        let mut mark =
-            Self { config, slots: [None; 2], fault: None, pending_write: None, due_at: Time(0) };
-        for (slot, block) in mark.slots.iter_mut().zip(file.chunks(BLOCK)) {
+        let mut mark = Self {
+            config,
+            stored_batches: [None; 2],
+            fault: None,
+            pending_write: None,
+            next_write_at: Time(0),
+        };
+        for (slot, block) in mark.stored_batches.iter_mut().zip(file.chunks(BLOCK)) {
             match decode_slot(&config, block) {
                 Ok(batch) => *slot = batch,
                 Err(fault) => mark.fault = Some(fault),
@@ -84,32 +89,33 @@ impl EndMark {
 
     /// Returns a batch up to which the log is known to be durable, or 0 if the mark is empty. Never decreases.
     pub fn durable_batch(&self) -> BatchNumber {
-        self.slots[0].max(self.slots[1]).unwrap_or_default()
+        self.stored_batches[0].max(self.stored_batches[1]).unwrap_or_default()
     }
 
-    /// Why a slot was ignored when the file was read. The next writes replace such a slot.
+    /// Returns why one of the file's two copies of the mark was ignored when read. The next writes replace that copy.
     pub fn fault(&self) -> Option<EndMarkFault> {
         self.fault
     }
 
     /// Returns [`Self::next_write`] if no write is in flight, and the last one began a [`Self::WRITE_INTERVAL`] ago.
     pub fn poll(&mut self, now: Time, end: BatchNumber) -> Option<EndMarkWrite> {
-        if self.pending_write.is_some() || now < self.due_at {
+        if self.pending_write.is_some() || now < self.next_write_at {
             return None;
         }
         let write = self.next_write(end)?;
-        self.due_at = now + Self::WRITE_INTERVAL;
+        self.next_write_at = now + Self::WRITE_INTERVAL;
         Some(write)
     }
 
-    /// Returns the write that raises the mark to `end`, which is [`super::Log::durable_data_batch`]. There is none if the mark
-    /// has reached `end` and both slots are valid: from then on the file needs no more disk space.
+    /// Returns the write that advances the stored batch number (the mark) to `end`, which is
+    /// [`super::Log::durable_data_batch`]. There is none if the mark has reached `end` and both of its copies are
+    /// valid: from then on the file needs no more disk space.
     pub fn next_write(&mut self, end: BatchNumber) -> Option<EndMarkWrite> {
-        if end <= self.durable_batch() && !self.slots.contains(&None) {
+        if end <= self.durable_batch() && !self.stored_batches.contains(&None) {
             return None;
         }
-        let older = usize::from(self.slots[1] < self.slots[0]);
-        // At shutdown a write may still be in flight and complete after this one, so use the file's other slot.
+        let older = usize::from(self.stored_batches[1] < self.stored_batches[0]);
+        // At shutdown an earlier write may still be in flight and complete last, so overwrite the mark's other copy.
         let slot = self.pending_write.map_or(older, |(busy, _)| 1 - busy);
         let batch = end.max(self.durable_batch());
         self.pending_write = Some((slot, batch));
@@ -123,10 +129,10 @@ impl EndMark {
     /// If no write is in flight.
     pub fn write_completed(&mut self) {
         let (slot, batch) = self.pending_write.take().expect("a write of the mark is in flight");
-        self.slots[slot] = Some(batch);
+        self.stored_batches[slot] = Some(batch);
     }
 
-    /// Notes that the last write found the disk full. The next one goes to the same slot.
+    /// Records that the last write failed on a full disk. The next one overwrites the same copy of the mark.
     pub fn write_failed(&mut self) {
         self.pending_write = None;
     }
@@ -136,7 +142,7 @@ fn encode_slot(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     let mut block = vec![0; BLOCK];
     put_at(&mut block, 0, MAGIC);
     put_at(&mut block, AT_VERSION, &VERSION.to_le_bytes());
-    put_at(&mut block, AT_INCARNATION, &config.identity.incarnation.0.to_le_bytes());
+    put_at(&mut block, AT_INCARNATION, &config.owner.incarnation.0.to_le_bytes());
     put_at(&mut block, AT_SEED, &config.core_seed().to_le_bytes());
     put_at(&mut block, AT_BATCH, &batch.0.to_le_bytes());
     let crc = crc32c(&block[AT_VERSION..SLOT_BYTES]);
@@ -159,7 +165,7 @@ fn decode_slot(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, 
         return Err(EndMarkFault::UnknownVersion(version));
     }
     let owner = (u64_at(bytes, AT_INCARNATION), u64_at(bytes, AT_SEED));
-    if owner != (config.identity.incarnation.0, config.core_seed()) {
+    if owner != (config.owner.incarnation.0, config.core_seed()) {
         return Err(EndMarkFault::ForeignLog);
     }
     Ok(Some(BatchNumber(u64_at(bytes, AT_BATCH))))
@@ -173,5 +179,5 @@ const AT_VERSION: usize = 12;
 const AT_INCARNATION: usize = 16;
 const AT_SEED: usize = 24;
 const AT_BATCH: usize = 32;
-/// The used bytes of a slot's block. They fit one sector, which a disk writes atomically.
+/// The encoded size of one copy of the end mark. It fits one sector, which a disk writes atomically.
 const SLOT_BYTES: usize = 40;

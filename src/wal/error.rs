@@ -28,11 +28,11 @@ pub enum LogError {
     ForeignSegment {
         /// The segment that belongs to another log.
         segment: SegmentId,
-        /// Which part of the identity differs.
+        /// The name of the header field that shows that the segment belongs to another log.
         what: &'static str,
-        /// The value in the segment header.
+        /// The value of the mismatching field in the segment header.
         found: u64,
-        /// The value in this log's identity.
+        /// The value that a segment of this log must have in the mismatching header field.
         expected: u64,
     },
     /// The file's length is not that of a segment.
@@ -73,9 +73,9 @@ pub enum LogError {
          was copied"
     )]
     DuplicateSegment {
-        /// The file that was being inspected.
+        /// The segment file that was being read when the duplicate header was found.
         segment: SegmentId,
-        /// The file with the same header.
+        /// The other segment file, whose header is identical to that of `segment`.
         other: SegmentId,
     },
     /// A batch has valid checksums but invalid contents, so a faulty process wrote it.

@@ -7,7 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, Index, Term, WallTime};
 
 use super::batch::Batch;
-use super::record::Descriptor;
+use super::record::RecordDescriptor;
 use super::segment::SegmentHeader;
 use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 
@@ -15,7 +15,7 @@ use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderView {
     /// The owner of the log.
-    pub identity: LogOwner,
+    pub owner: LogOwner,
     /// The segment's sequence number in the log.
     pub sequence: u64,
     /// The salt that every batch in the segment must carry.
@@ -95,7 +95,7 @@ impl SegmentView {
     }
 }
 
-/// All of a core's segments together.
+/// The raw contents of all segment files of one core's log, for inspection tools.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogView {
     /// The segments in log order, with unused ones last.
@@ -123,8 +123,8 @@ impl LogView {
         self.batches().map(|(_, batch)| batch.log_start).max().unwrap_or_default()
     }
 
-    /// Whether the predecessor of `batch` exists and has the checksum that `batch` expects.
-    pub fn has_predecessor(&self, batch: &BatchView) -> bool {
+    /// Whether the batch numbered just before `batch` exists, with the checksum that `batch` records for it.
+    pub fn has_previous_batch(&self, batch: &BatchView) -> bool {
         let before = |other: &BatchView| {
             other.number.next() == batch.number
                 && other.crc == batch.prev_crc
@@ -170,7 +170,7 @@ fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_intact: bool) -> BatchV
     }
 }
 
-fn record_view(descriptor: Descriptor<'_>) -> RecordView {
+fn record_view(descriptor: RecordDescriptor<'_>) -> RecordView {
     let is_entry = descriptor.entry_index().is_some();
     RecordView {
         group: descriptor.group(),
@@ -185,6 +185,6 @@ fn record_view(descriptor: Descriptor<'_>) -> RecordView {
 }
 
 fn header_view(header: &SegmentHeader) -> HeaderView {
-    let SegmentHeader { identity, sequence, salt, first_batch, process_run, .. } = *header;
-    HeaderView { identity, sequence, salt, first_batch, process_run }
+    let SegmentHeader { owner, sequence, salt, first_batch, process_run, .. } = *header;
+    HeaderView { owner, sequence, salt, first_batch, process_run }
 }

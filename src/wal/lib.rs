@@ -27,7 +27,7 @@
 //!   for a copy or for a follower that is behind.
 //! - [`Log`] writes, [`Recovery`] reads. Let W be the highest `durable_upto` found anywhere: a bad batch with a number
 //!   up to W is damaged. It is never truncated: recovery continues past it, and reports which groups have lost what
-//!   ([`Damage`], [`RecoveredGroup`]). Above W it is a write that never finished, and the log ends before it, unless it
+//!   ([`DamagedRange`], [`RecoveredGroup`]). Above W it is a write that never finished, and the log ends before it, unless it
 //!   shows that it was finished.
 //! - The [`EndMark`] keeps a recent W outside the segments, so that a log cannot lose its end together with all
 //!   evidence of that end.
@@ -78,7 +78,7 @@ mod tests;
 
 pub use builder::{BuildStep, LogBuilder};
 pub use config::LogConfig;
-pub use damage::Damage;
+pub use damage::DamagedRange;
 pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};
 pub use error::LogError;
 pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
@@ -87,7 +87,7 @@ pub use map_file::{MapFile, MapFileError};
 pub use payload_budget::PayloadBudget;
 pub use planted::PLANTED_BUGS;
 pub use read_span::ReadSpan;
-pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
+pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotPosition};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};
 pub use reserve::DiskReserve;
 pub use segment_index::PinningGroup;
@@ -122,7 +122,7 @@ pub struct WriteId(pub u64);
 pub struct BatchNumber(pub u64);
 
 impl BatchNumber {
-    /// The number after this one.
+    /// Returns the next batch number.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -16,12 +16,12 @@ use super::BatchNumber;
 /// successors. Gaps between runs are covered by a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct EntryLocations {
-    runs: VecDeque<EntryRun>,
-    /// Whether the runs may be out of batch order, because an entry was rewritten.
+    entry_runs: VecDeque<EntryRun>,
+    /// Whether an entry was rewritten to a later batch, so that index order may differ from the order on disk.
     has_rewrites: bool,
 }
 
-/// Consecutive entries in one batch.
+/// A range of one group's consecutive log entries that are stored in the same batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EntryRun {
     pub(super) first_index: Index,
@@ -40,13 +40,13 @@ impl EntryRun {
         Self { first_index, count, batch }
     }
 
-    /// Returns the part of this run within `first..=last`, if any.
+    /// Returns the part of this range of entries that lies within `first..=last`, if any.
     fn intersect(&self, first: Index, last: Index) -> Option<Self> {
         let (first, last) = (self.first_index.max(first), self.last().min(last));
         (first <= last).then(|| Self::new(first, last, self.batch))
     }
 
-    /// Whether an entry at `index` in `batch` directly follows this run.
+    /// Whether an entry at `index` in `batch` continues this range of consecutive entries.
     fn is_extended_by(&self, index: Index, batch: BatchNumber) -> bool {
         self.batch == batch && self.last().next() == index
     }
@@ -55,8 +55,8 @@ impl EntryRun {
 impl EntryLocations {
     /// Records that the entry at `index` is in `batch`, replacing all entries from `index` on.
     pub(super) fn append(&mut self, index: Index, batch: BatchNumber) {
-        while self.runs.pop_back_if(|run| run.first_index >= index).is_some() {}
-        if let Some(last) = self.runs.back_mut() {
+        while self.entry_runs.pop_back_if(|run| run.first_index >= index).is_some() {}
+        if let Some(last) = self.entry_runs.back_mut() {
             if last.last() >= index {
                 *last = EntryRun::new(last.first_index, index.previous(), last.batch);
             }
@@ -65,12 +65,12 @@ impl EntryLocations {
                 return;
             }
         }
-        self.runs.push_back(EntryRun { first_index: index, count: 1, batch });
+        self.entry_runs.push_back(EntryRun { first_index: index, count: 1, batch });
     }
 
     pub(super) fn truncate_after(&mut self, index: Index) {
-        while self.runs.pop_back_if(|run| run.first_index > index).is_some() {}
-        if let Some(last) = self.runs.back_mut().filter(|last| last.last() > index) {
+        while self.entry_runs.pop_back_if(|run| run.first_index > index).is_some() {}
+        if let Some(last) = self.entry_runs.back_mut().filter(|last| last.last() > index) {
             *last = EntryRun::new(last.first_index, index, last.batch);
         }
     }
@@ -78,53 +78,53 @@ impl EntryLocations {
     /// Moves the location of the entry at `index` to `batch`. Returns its previous batch.
     pub(super) fn relocate(&mut self, index: Index, batch: BatchNumber) -> Option<BatchNumber> {
         self.has_rewrites = true;
-        let mut at = self.runs.partition_point(|run| run.last() < index);
-        let before = self.runs.get(at).copied().filter(|run| run.first_index <= index);
+        let mut at = self.entry_runs.partition_point(|run| run.last() < index);
+        let before = self.entry_runs.get(at).copied().filter(|run| run.first_index <= index);
         if let Some(run) = before {
-            self.runs.remove(at);
+            self.entry_runs.remove(at);
             let rest = run.intersect(index.next(), run.last());
             let front = run.intersect(run.first_index, index.previous());
             for part in rest.into_iter().chain(front) {
-                self.runs.insert(at, part);
+                self.entry_runs.insert(at, part);
             }
             at += usize::from(front.is_some());
         }
-        match at.checked_sub(1).and_then(|previous| self.runs.get_mut(previous)) {
+        match at.checked_sub(1).and_then(|previous| self.entry_runs.get_mut(previous)) {
             Some(previous) if previous.is_extended_by(index, batch) => previous.count += 1,
-            _ => self.runs.insert(at, EntryRun { first_index: index, count: 1, batch }),
+            _ => self.entry_runs.insert(at, EntryRun { first_index: index, count: 1, batch }),
         }
         before.map(|run| run.batch)
     }
 
     /// Forgets the entries in batches before `start`.
     pub(super) fn forget_before(&mut self, start: BatchNumber) {
-        while self.runs.pop_front_if(|run| run.batch < start).is_some() {}
+        while self.entry_runs.pop_front_if(|run| run.batch < start).is_some() {}
         if self.has_rewrites {
-            self.runs.retain(|run| run.batch >= start);
-            self.has_rewrites = !self.runs.iter().is_sorted_by_key(|run| run.batch);
+            self.entry_runs.retain(|run| run.batch >= start);
+            self.has_rewrites = !self.entry_runs.iter().is_sorted_by_key(|run| run.batch);
         }
     }
 
     pub(super) fn first_index(&self) -> Option<Index> {
-        self.runs.front().map(|run| run.first_index)
+        self.entry_runs.front().map(|run| run.first_index)
     }
 
     /// Returns the last entry after `index` that is stored in one of `batches`.
     pub(super) fn last_within(&self, batches: Range<BatchNumber>, index: Index) -> Option<Index> {
-        let later_runs = self.runs.iter().rev().take_while(|run| run.last() > index);
+        let later_runs = self.entry_runs.iter().rev().take_while(|run| run.last() > index);
         later_runs.into_iter().find(|run| batches.contains(&run.batch)).map(EntryRun::last)
     }
 
     /// Returns the earliest batch that contains an entry at or after `index`.
     pub(super) fn first_batch_from(&self, index: Index) -> Option<BatchNumber> {
-        let mut batches = self.runs_from(index).map(|run| run.batch);
+        let mut batches = self.entry_runs_from(index).map(|run| run.batch);
         if self.has_rewrites { batches.min() } else { batches.next() }
     }
 
     /// Returns the runs of consecutive entries, clipped to start at `index` or later.
-    pub(super) fn runs_from(&self, index: Index) -> impl Iterator<Item = EntryRun> {
-        let at = self.runs.partition_point(|run| run.last() < index);
-        self.runs.range(at..).filter_map(move |run| run.intersect(index, run.last()))
+    pub(super) fn entry_runs_from(&self, index: Index) -> impl Iterator<Item = EntryRun> {
+        let at = self.entry_runs.partition_point(|run| run.last() < index);
+        self.entry_runs.range(at..).filter_map(move |run| run.intersect(index, run.last()))
     }
 }
 
@@ -138,7 +138,11 @@ mod tests {
 
     /// Returns the first index, last index and batch of each run of entries.
     fn run_tuples(locations: &EntryLocations) -> Vec<(u64, u64, u64)> {
-        locations.runs.iter().map(|run| (run.first_index.0, run.last().0, run.batch.0)).collect()
+        locations
+            .entry_runs
+            .iter()
+            .map(|run| (run.first_index.0, run.last().0, run.batch.0))
+            .collect()
     }
 
     fn locations_from(entries: &[(u64, u64)]) -> EntryLocations {
@@ -199,7 +203,7 @@ mod tests {
                     locations.append(Index(last + 1), batch);
                 }
             }
-            let listed = locations.runs_from(Index(0)).flat_map(|run| {
+            let listed = locations.entry_runs_from(Index(0)).flat_map(|run| {
                 (run.first_index.0..=run.last().0).map(move |index| (Index(index), run.batch))
             });
             assert!(listed.eq(map.iter().map(|(&index, &at)| (index, at))), "step {step}");
@@ -207,7 +211,7 @@ mod tests {
             let mut after = map.range(any.next()..).filter(|(_, at)| batches.contains(*at));
             let last = after.next_back().map(|(&index, _)| index);
             assert_eq!(locations.last_within(batches, any), last, "step {step}");
-            assert_eq!(locations.runs_from(INDEX_MAX).count(), 0);
+            assert_eq!(locations.entry_runs_from(INDEX_MAX).count(), 0);
         }
     }
 }

@@ -5,17 +5,17 @@ mod reading;
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, BatchHeader};
-use super::damage::LossId;
+use super::damage::DamageId;
 use super::planted::{PlantedBug, is_planted};
 use super::pool::{SPARES_MAX, SegmentPool, WritePosition};
 use super::read_span::Extent;
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::segment_index::{PinningGroup, SegmentIndex};
-use super::window::WriteWindow;
+use super::window::InFlightWrites;
 use super::{
     BATCH_BYTES_MAX, BLOCK, BatchNumber, EntryRecord, HardStateRecord, LogConfig, LogState,
-    LossRecord, SegmentId, SnapshotMark, WriteId,
+    LossRecord, SegmentId, SnapshotPosition, WriteId,
 };
 
 /// A write to perform durably.
@@ -40,13 +40,13 @@ pub struct SegmentWrite {
 #[derive(Debug)]
 pub struct Log {
     config: LogConfig,
-    /// The number of this process run. Higher than any found on disk.
+    /// This process's restart counter, written into the log's headers. Higher than any found on disk.
     process_run: u32,
-    /// The fingerprints of the damage that recovery found.
-    known_losses: Vec<LossId>,
-    /// The index of all sealed records. Excludes staged ones.
+    /// The IDs of the damaged log ranges that recovery found, for the data-loss records that report them.
+    known_losses: Vec<DamageId>,
+    /// The in-memory index of all records that are in a batch. Excludes the records buffered for the next batch.
     index: SegmentIndex,
-    /// Records of the next batches, in order.
+    /// The records that are buffered in memory for the next batches, in order.
     staged_records: Vec<GroupRecord>,
     staged_bytes: usize,
     /// The number of staged records that are rewritten entries.
@@ -59,14 +59,14 @@ pub struct Log {
     next_sequence: u64,
     /// The header checksum of the last batch issued.
     last_crc: u32,
-    /// The `durable_upto` in the header of the last batch issued. Always below that batch's number.
+    /// The highest batch that the last issued batch's header reports as durable. Always below that batch's own number.
     logged_durable_upto: BatchNumber,
     /// The last issued batch with new records, as opposed to those repeated at the start of each segment.
     last_data_batch: BatchNumber,
     /// Tracks which batches are durable and which are in flight.
-    write_window: WriteWindow,
+    write_window: InFlightWrites,
     /// Segment files not in use.
-    pool: SegmentPool,
+    spare_pool: SegmentPool,
 }
 
 /// The position of the next batch, in the last segment.
@@ -107,11 +107,11 @@ impl Log {
             last_crc: recovered.last_crc,
             logged_durable_upto: recovered.logged_durable_upto,
             last_data_batch: recovered.last_data_batch,
-            write_window: WriteWindow::new(recovered.last_batch),
-            pool: SegmentPool::new(recovered.spare_segments, recovered.next_segment_id),
+            write_window: InFlightWrites::new(recovered.last_batch),
+            spare_pool: SegmentPool::new(recovered.spare_segments, recovered.next_segment_id),
         };
         for segment in recovered.released_segments {
-            log.pool.release(segment, recovered.last_batch.next());
+            log.spare_pool.release(segment, recovered.last_batch.next());
         }
         log.release_segments();
         log
@@ -129,20 +129,20 @@ impl Log {
 
     /// Stages a copy of an entry that is already in the log, so that the entry no longer pins its old segment. The
     /// entry must be current: committed, or not replaced by a staged record.
-    pub fn stage_copy(&mut self, group: GroupId, record: EntryRecord) {
+    pub fn stage_entry_copy(&mut self, group: GroupId, record: EntryRecord) {
         self.stage(group, Record::EntryCopy(record));
     }
 
     /// Stages the reset of a group's log after an installed snapshot, which drops all its entries.
-    pub fn stage_reset(&mut self, group: GroupId, mark: SnapshotMark) {
+    pub fn stage_reset(&mut self, group: GroupId, mark: SnapshotPosition) {
         self.stage(group, Record::Reset(mark));
     }
 
     /// Stages that a group has left this node: its entries are dropped, and its snapshots may be removed once the
     /// record is durable. Its hard state is kept, so that a returning replica cannot vote twice in a term. A reset,
     /// even at index 0, readmits the group, marked as possibly missing entries until [`Self::stage_loss_repaired`].
-    pub fn stage_retirement(&mut self, group: GroupId) {
-        self.stage(group, Record::Retired);
+    pub fn stage_group_retirement(&mut self, group: GroupId) {
+        self.stage(group, Record::GroupRetired);
     }
 
     /// Stops repeating the state of groups that have left this node at the start of each segment, where it would
@@ -155,12 +155,12 @@ impl Log {
     /// Stages a record that the group's replica may have lost data. Every new segment repeats the record until
     /// [`Self::stage_loss_repaired`].
     pub fn stage_data_loss(&mut self, group: GroupId, record: LossRecord) {
-        // Write one record per known loss, so that a later recovery can distinguish those losses from new damage.
+        // Write one record per known damaged range, so that a later recovery can distinguish it from new damage.
         let known_loss = LossRecord { resume_after: Index(u64::MAX), ..record };
         for loss in self.known_losses.clone() {
             self.stage(group, Record::DataLoss(known_loss, loss));
         }
-        self.stage(group, Record::DataLoss(record, LossId::NONE));
+        self.stage(group, Record::DataLoss(record, DamageId::NONE));
     }
 
     /// Stages a record that the group's replica has recovered from possible data loss.
@@ -185,7 +185,7 @@ impl Log {
         !self.staged_records.is_empty()
     }
 
-    /// Whether rewritten entries are staged. Their old segment stays pinned until they are sealed.
+    /// Whether rewritten entries wait for the next batch. Their old segment stays in use until they are in a batch.
     pub fn has_staged_copies(&self) -> bool {
         self.staged_copies > 0
     }
@@ -206,13 +206,13 @@ impl Log {
         }
         let length = batch::encoded_len(&self.staged_records[..count]);
         if !self.ensure_space(length + RESERVED_TAIL_BYTES, writes) {
-            self.persist_release(writes);
+            self.persist_segment_release(writes);
             return None;
         }
         let mut staged = std::mem::take(&mut self.staged_records);
         self.index_batch(&staged[..count], length);
         let number = self.issue_batch(Vec::with_capacity(length), &staged[..count], writes);
-        // Reads rely on the extent recorded in the segment index, so the write must match it.
+        // Reads rely on the byte range recorded in the segment index, so the write must have exactly that length.
         let written = writes.last().map(|write| write.bytes.len());
         assert_eq!(written, Some(length), "batch {number} differs from its extent");
         self.last_data_batch = number;
@@ -249,7 +249,7 @@ impl Log {
     /// # Panics
     /// If no such write is in flight.
     pub fn write_completed(&mut self, write: WriteId) -> BatchNumber {
-        let durable = self.write_window.complete(BatchNumber(write.0));
+        let durable = self.write_window.complete_write(BatchNumber(write.0));
         self.release_segments();
         if is_planted(PlantedBug::AcksOutOfOrder) {
             return durable.max(BatchNumber(write.0));
@@ -262,8 +262,8 @@ impl Log {
         self.write_window.durable_upto()
     }
 
-    /// Returns the batch for the [`super::EndMark`]: [`Self::durable_batch`] without trailing empty batches, whose loss is
-    /// harmless.
+    /// Returns the batch number to store in the [`super::EndMark`]: [`Self::durable_batch`], but ignoring trailing
+    /// empty batches, whose loss is harmless.
     pub fn durable_data_batch(&self) -> BatchNumber {
         self.write_window.durable_upto().min(self.last_data_batch)
     }
@@ -278,7 +278,7 @@ impl Log {
     ///
     /// Each file is requested once. After a failure the next call requests it again, so the caller must back off.
     pub fn segments_to_create(&mut self, out: &mut Vec<SegmentId>) {
-        out.extend(self.pool.replenish(self.write_position()));
+        out.extend(self.spare_pool.replenish(self.write_position()));
     }
 
     /// Returns the segment file being created, if staged records are blocked on it, which makes it urgent. Returns
@@ -289,12 +289,12 @@ impl Log {
             let length = batch::encoded_len(&self.staged_records[..self.next_batch_len()]);
             self.segment_free_bytes() < length + RESERVED_TAIL_BYTES
         };
-        if blocked { self.pool.requested_segment() } else { None }
+        if blocked { self.spare_pool.requested_segment() } else { None }
     }
 
     /// Returns the segment file being created, if any.
     pub fn requested_segment(&self) -> Option<SegmentId> {
-        self.pool.requested_segment()
+        self.spare_pool.requested_segment()
     }
 
     /// Records that a segment file has been created at full length, with every block written.
@@ -303,7 +303,7 @@ impl Log {
     /// If the segment was not requested.
     pub fn segment_ready(&mut self, segment: SegmentId) {
         let at = self.write_position();
-        self.pool.segment_ready(segment, at);
+        self.spare_pool.segment_ready(segment, at);
     }
 
     /// Records that a segment file could not be created.
@@ -311,33 +311,34 @@ impl Log {
     /// # Panics
     /// If the segment was not requested.
     pub fn segment_failed(&mut self, segment: SegmentId) {
-        self.pool.segment_failed(segment);
+        self.spare_pool.segment_failed(segment);
     }
 
     /// Returns a spare segment to delete because disk space is short. Never returns the last spare.
     pub fn discard_spare(&mut self) -> Option<SegmentId> {
-        self.pool.discard_spare(1)
+        self.spare_pool.discard_spare(1)
     }
 
     /// Restores a discarded spare segment whose file could not be deleted.
     pub fn restore_spare(&mut self, segment: SegmentId) {
-        self.pool.restore_spare(segment);
+        self.spare_pool.restore_spare(segment);
     }
 
     /// Returns a spare segment to delete, if many spares have been unused since the last call.
     pub fn discard_idle_spare(&mut self) -> Option<SegmentId> {
-        self.pool.discard_idle_spare()
+        self.spare_pool.discard_idle_spare()
     }
 
     /// Returns a spare segment to delete, if the log has more than `files_max` files plus the usual spares.
     pub fn discard_excess_spare(&mut self, files_max: u64) -> Option<SegmentId> {
-        self.pool.discard_spare(self.spares_allowed(files_max))
+        self.spare_pool.discard_spare(self.spares_allowed(files_max))
     }
 
-    /// Whether [`Self::discard_excess_spare`] would return more segments after [`Self::seal_release_batch`].
+    /// Whether surplus segments wait only for a batch that records their release ([`Self::seal_release_batch`]) before
+    /// [`Self::discard_excess_spare`] can return them for deletion.
     pub fn has_excess_released_segments(&self, files_max: u64) -> bool {
-        self.pool.has_unrecorded_release(self.write_window.last_issued())
-            && self.pool.unused_count() > self.spares_allowed(files_max)
+        self.spare_pool.has_unrecorded_release(self.write_window.last_issued())
+            && self.spare_pool.unused_count() > self.spares_allowed(files_max)
     }
 
     /// Writes an empty batch if the log is idle. Released segments become spares once that batch is durable.
@@ -349,8 +350,8 @@ impl Log {
 
     fn spares_allowed(&self, files_max: u64) -> usize {
         let spares = files_max.saturating_sub(self.live_segments() as u64);
-        // Count the file being created: it already has its full size, and zeroing it is slow while the log is idle.
-        let base = SPARES_MAX - u64::from(self.pool.requested_segment().is_some());
+        // A segment file being created counts as a spare: it has its full size, and an idle log zeroes it slowly.
+        let base = SPARES_MAX - u64::from(self.spare_pool.requested_segment().is_some());
         usize::try_from(spares.saturating_add(base)).unwrap_or(usize::MAX)
     }
 
@@ -364,12 +365,12 @@ impl Log {
     /// Returns roughly how many bytes can be written without creating another segment file.
     pub fn free_bytes(&self) -> u64 {
         self.segment_free_bytes() as u64
-            + self.pool.spare_count() as u64 * self.config.segment_bytes
+            + self.spare_pool.spare_count() as u64 * self.config.segment_bytes
     }
 
     /// Whether a segment is ready for when the current one is full.
     pub fn has_spare(&self) -> bool {
-        self.pool.spare_count() > 0
+        self.spare_pool.spare_count() > 0
     }
 
     /// Returns the size of each segment file.
@@ -429,10 +430,10 @@ impl Log {
     }
 
     fn begin_segment(&mut self, length: usize, writes: &mut Vec<SegmentWrite>) -> bool {
-        let Some(segment) = self.pool.take_spare() else { return false };
+        let Some(segment) = self.spare_pool.take_spare() else { return false };
         assert_ne!(Some(segment), self.head_segment(), "overwrites the log's end");
         let header = SegmentHeader {
-            identity: self.config.identity,
+            owner: self.config.owner,
             sequence: self.next_sequence,
             salt: self.config.salt(self.next_sequence, self.process_run),
             first_batch: self.write_window.last_issued().next(),
@@ -503,8 +504,8 @@ impl Log {
 
     /// Writes an empty batch if a segment was released since the last batch, which makes that segment a spare. Every
     /// segment reserves a block for this, so that the log can recover from a full disk.
-    pub fn persist_release(&mut self, writes: &mut Vec<SegmentWrite>) {
-        if self.pool.has_unrecorded_release(self.write_window.last_issued())
+    pub fn persist_segment_release(&mut self, writes: &mut Vec<SegmentWrite>) {
+        if self.spare_pool.has_unrecorded_release(self.write_window.last_issued())
             && self.segment_free_bytes() >= BLOCK
         {
             self.issue_batch(Vec::with_capacity(BLOCK), &[], writes);
@@ -515,9 +516,9 @@ impl Log {
     fn release_segments(&mut self) {
         let (issued, durable) = (self.write_window.last_issued(), self.write_window.durable_upto());
         while let Some(segment) = self.index.pop_free_segment(issued, durable) {
-            self.pool.release(segment, issued.next());
+            self.spare_pool.release(segment, issued.next());
         }
-        self.pool.recycle(durable);
+        self.spare_pool.recycle(durable);
     }
 
     fn write_position(&self) -> WritePosition {
@@ -534,7 +535,7 @@ impl Log {
     }
 }
 
-/// The bytes reserved at the end of each segment for the empty batch that `Log::persist_release` writes.
+/// The bytes reserved at the end of each segment for the empty batch that `Log::persist_segment_release` writes.
 const RESERVED_TAIL_BYTES: usize = BLOCK;
 
 /// The minimum segment size in blocks: twice that of a header, the first two batches and the reserved last block.

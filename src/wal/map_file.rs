@@ -11,9 +11,9 @@ use super::field::{put_at, u32_at, u64_at};
 /// A shard map as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapFile {
-    /// The cluster that the map belongs to.
+    /// The cluster that the shard map belongs to.
     pub cluster: ClusterId,
-    /// The map's epoch.
+    /// The shard map's epoch (its version number).
     pub epoch: u64,
     /// The encoded shard map.
     pub map: Vec<u8>,
@@ -31,10 +31,10 @@ pub enum MapFileError {
         /// The version in the file header.
         found: u32,
     },
-    /// The map's length differs from the length in the header.
+    /// The encoded shard map's length differs from the length in the file's header.
     #[error("it has {found} bytes and says {said}")]
     WrongLength {
-        /// The actual length of the map, in bytes.
+        /// The actual length of the encoded shard map, in bytes.
         found: usize,
         /// The length stated in the header, in bytes.
         said: u64,

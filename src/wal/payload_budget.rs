@@ -5,7 +5,7 @@ use super::EntryRecord;
 /// Limits the payload bytes that recovery keeps in memory. The caller reads the rest from the running log.
 #[derive(Clone, Copy, Debug)]
 pub struct PayloadBudget {
-    /// The payload bytes that may still be kept in full.
+    /// How many more bytes of entry payloads recovery may keep in memory before it starts to shrink entries.
     remaining_bytes: u64,
     shrink_entry: fn(&mut EntryRecord),
 }
@@ -25,7 +25,7 @@ impl PayloadBudget {
     }
 }
 
-/// Keeps every payload in full.
+/// An unlimited budget, with which recovery keeps every entry's payload in memory.
 impl Default for PayloadBudget {
     fn default() -> Self {
         Self::new(u64::MAX, |_| {})

@@ -12,7 +12,7 @@ sunstar_base::planted_bugs! {
     NoClosingBatch,
     /// All segments have the same salt, so a recycled segment's old batches look like new ones.
     SaltReused,
-    /// A restarted process reuses the previous run number.
+    /// A restarted process does not increment the restart counter that it writes into the log's headers.
     RunReused,
     /// A released segment is overwritten before its release is durable.
     RecycledTooSoon,

@@ -45,18 +45,19 @@ pub(super) struct SegmentPool {
     /// Released segments, each with the first batch that records its release. Recovery would still read the segment
     /// until that batch is durable, so it must not be overwritten yet.
     released_segments: VecDeque<(SegmentId, BatchNumber)>,
-    /// The file being created, and the log's position when it was requested.
+    /// The segment file being created, and the log's write position when it was requested.
     pending_creation: Option<(SegmentId, WritePosition)>,
-    /// The log bytes written while the last segment file was being created, but at least half the previous estimate.
+    /// An estimate of the log bytes written while one segment file is created, used to request files early enough. It
+    /// is the last measurement, but at least half the previous estimate.
     creation_lag_bytes: u64,
-    /// The id of the next file. Only the file being created has an id this high.
+    /// The ID of the next segment file to create. All completed files have lower IDs.
     next_id: u32,
     /// The minimum number of spares since the last `discard_idle_spare`, i.e. how many stayed unused.
-    idle_spares: usize,
+    idle_spare_count: usize,
 }
 
 impl SegmentPool {
-    /// A pool of `spares`; new files get ids from `next_id` on.
+    /// Creates a pool with the given spare segments. New segment files get IDs from `next_id` on.
     pub(super) fn new(spares: VecDeque<SegmentId>, next_id: u32) -> Self {
         Self { spares, next_id, ..Self::default() }
     }
@@ -72,34 +73,34 @@ impl SegmentPool {
 
     pub(super) fn take_spare(&mut self) -> Option<SegmentId> {
         let taken = self.spares.pop_front();
-        self.idle_spares = self.idle_spares.min(self.spares.len());
+        self.idle_spare_count = self.idle_spare_count.min(self.spares.len());
         taken
     }
 
-    /// Returns a spare to delete, unless that would leave fewer than `kept`. The deletion need not be durable.
+    /// Returns a spare segment to delete, unless fewer than `kept` would remain. The deletion need not be durable.
     pub(super) fn discard_spare(&mut self, kept: usize) -> Option<SegmentId> {
         let spare = if self.spares.len() > kept { self.spares.pop_back() } else { None };
-        self.idle_spares = self.idle_spares.min(self.spares.len());
+        self.idle_spare_count = self.idle_spare_count.min(self.spares.len());
         spare
     }
 
-    /// Restores a discarded spare whose file still exists.
+    /// Returns a spare segment to the pool after its file could not be deleted.
     pub(super) fn restore_spare(&mut self, segment: SegmentId) {
         self.spares.push_back(segment);
     }
 
     /// Returns a spare to delete, if more than `SPARES_MAX` have been unused since the last call.
     pub(super) fn discard_idle_spare(&mut self) -> Option<SegmentId> {
-        let untouched = std::mem::replace(&mut self.idle_spares, self.spares.len());
+        let untouched = std::mem::replace(&mut self.idle_spare_count, self.spares.len());
         if untouched as u64 > SPARES_MAX { self.discard_spare(0) } else { None }
     }
 
-    /// Adds a released segment. `recorded_in` is the first batch that records the release.
+    /// Adds a segment that the log no longer needs. It becomes reusable once batch `recorded_in` is durable.
     pub(super) fn release(&mut self, segment: SegmentId, recorded_in: BatchNumber) {
         self.released_segments.push_back((segment, recorded_in));
     }
 
-    /// Turns the segments whose release is recorded in batches up to `durable` into spares.
+    /// Makes released segments reusable once the batch that records their release is durable (at most `durable`).
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
         let is_durable = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
         while let Some((segment, _)) = self.released_segments.pop_front_if(|it| is_durable(it.1)) {
@@ -107,12 +108,12 @@ impl SegmentPool {
         }
     }
 
-    /// Whether a segment's release is not yet recorded in any batch up to `issued`.
+    /// Whether a segment is no longer needed, but cannot be reused because no batch up to `issued` records that.
     pub(super) fn has_unrecorded_release(&self, issued: BatchNumber) -> bool {
         self.released_segments.back().is_some_and(|(_, recorded_in)| *recorded_in > issued)
     }
 
-    /// Returns the file to create, if space is running low and no file is being created.
+    /// Returns the ID of a segment file to create, if the log is running out of space and none is being created.
     pub(super) fn replenish(&mut self, at: WritePosition) -> Option<SegmentId> {
         if self.pending_creation.is_some() || !self.is_running_low(at) {
             return None;
@@ -122,7 +123,7 @@ impl SegmentPool {
         Some(segment)
     }
 
-    /// Whether the log might run out of space before another file is created.
+    /// Whether the log might fill its existing segments in the time that creating another segment file takes.
     fn is_running_low(&self, at: WritePosition) -> bool {
         let spares = self.unused_count() as u64;
         let ahead = at.free_bytes + spares * at.segment_bytes;
@@ -134,27 +135,27 @@ impl SegmentPool {
         self.pending_creation.map(|(segment, _)| segment)
     }
 
-    /// Adds the requested file, now created, to the spares.
+    /// Adds a newly created segment file to the spare segments.
     pub(super) fn segment_ready(&mut self, segment: SegmentId, at: WritePosition) {
-        let since = self.take_request(segment);
+        let since = self.take_pending_creation(segment);
         self.creation_lag_bytes = at.bytes_since(since).max(self.creation_lag_bytes / 2);
         self.next_id += 1;
         self.spares.push_back(segment);
     }
 
-    /// Records that the requested file could not be created, so that it is requested again.
+    /// Records that the requested segment file could not be created, so that it is requested again.
     pub(super) fn segment_failed(&mut self, segment: SegmentId) {
-        self.take_request(segment);
+        self.take_pending_creation(segment);
     }
 
-    fn take_request(&mut self, segment: SegmentId) -> WritePosition {
+    fn take_pending_creation(&mut self, segment: SegmentId) -> WritePosition {
         let request = self.pending_creation.take().filter(|&(request, _)| request == segment);
         let (_, since) = request.unwrap_or_else(|| panic!("{segment} was not asked for"));
         since
     }
 }
 
-/// The number of spares at which no more files are created. Released segments may exceed it.
+/// No segment file is created while this many spare segments exist. Recycling old segments may exceed it.
 pub(super) const SPARES_MAX: u64 = 3;
 
 #[cfg(test)]
@@ -187,7 +188,7 @@ mod tests {
         pool.segment_ready(SegmentId(0), write_position(1, SEGMENT_BYTES / 2));
         assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
         pool.segment_ready(SegmentId(1), write_position(1, SEGMENT_BYTES / 2));
-        // The second file was created instantly, so the lag estimate is halved.
+        // The second file was created instantly, which halves the estimate of the bytes logged during a file's creation.
         assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
         assert_eq!(pool.replenish(write_position(1, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(0)));

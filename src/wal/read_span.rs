@@ -22,17 +22,17 @@ pub struct ReadSpan {
     /// The number of bytes to read, in whole blocks.
     pub length: usize,
     salt: u64,
-    /// The wanted entries, in batch order.
+    /// The entries to decode from the bytes that are read, in batch order.
     wanted_entries: Vec<BatchEntries>,
 }
 
-/// The wanted entries of one group in one batch.
+/// The entries of one group that a read must extract from one batch.
 #[derive(Clone, Copy, Debug)]
 struct BatchEntries {
     /// The batch's offset from the start of the span.
     offset: usize,
     group: GroupId,
-    /// The wanted entries. Others in the batch may have been replaced.
+    /// The range of entries to read. The group's other entries in the batch may have been replaced since.
     entry_run: EntryRun,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Extent {
 }
 
 impl ReadSpan {
-    /// Creates a span that covers one batch.
+    /// Creates a read of one batch's byte range in `segment`.
     pub(super) fn new(
         segment: SegmentId,
         salt: u64,
@@ -61,7 +61,7 @@ impl ReadSpan {
         }
     }
 
-    /// Adds entries from the last batch or a later one, if the span stays within `bytes_max`. Returns true if added.
+    /// Extends the read by entries in its last batch or a later one, within `bytes_max`. Returns whether it did.
     pub(super) fn extend(
         &mut self,
         segment: SegmentId,
@@ -81,7 +81,7 @@ impl ReadSpan {
         true
     }
 
-    /// Returns the last batch in the span.
+    /// Returns the number of the last batch that this read covers.
     pub fn last_batch(&self) -> BatchNumber {
         self.wanted_entries.last().expect("at least one").entry_run.batch
     }
@@ -142,7 +142,7 @@ impl BatchEntries {
                 Record::EntryCopy(entry) => {
                     entries.insert(entry.index, entry);
                 }
-                Record::Reset(_) | Record::Retired => entries.clear(),
+                Record::Reset(_) | Record::GroupRetired => entries.clear(),
                 Record::HardState(_)
                 | Record::RepeatedReset(_)
                 | Record::DataLoss(..)

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::damage::LossId;
+use super::damage::DamageId;
 use super::field::{put_at, u32_at, u64_at};
 use super::planted::{PlantedBug, is_planted};
 
@@ -13,7 +13,7 @@ pub struct EntryRecord {
     pub term: Term,
     /// The entry's position in the group's log.
     pub index: Index,
-    /// The leader's time stamp.
+    /// The timestamp that the leader assigned to the entry.
     pub timestamp: WallTime,
     /// The entry's kind. Opaque to the log.
     pub kind: u8,
@@ -39,7 +39,7 @@ pub struct HardStateRecord {
 
 /// The last entry that an installed snapshot covers: the group's log restarts after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotMark {
+pub struct SnapshotPosition {
     /// The log index of the snapshot's last entry.
     pub index: Index,
     /// The term of the snapshot's last entry.
@@ -84,14 +84,14 @@ pub(super) enum Record {
     EntryCopy(EntryRecord),
     HardState(HardStateRecord),
     /// Drops all of the group's entries. Its log restarts after the given snapshot position.
-    Reset(SnapshotMark),
+    Reset(SnapshotPosition),
     /// An earlier reset, repeated in a segment's preamble. Drops entries only if the original reset record is lost.
-    RepeatedReset(SnapshotMark),
+    RepeatedReset(SnapshotPosition),
     /// The group has left this node: its entries are dropped and its hard state stays. The next reset readmits the
     /// group, still marked as having lost acknowledged entries.
-    Retired,
-    /// The replica may have lost data. The ID identifies damage known when this was written, as opposed to later damage.
-    DataLoss(LossRecord, LossId),
+    GroupRetired,
+    /// The replica may have lost data. The ID names the damaged log range, to distinguish it from later damage.
+    DataLoss(LossRecord, DamageId),
     /// The replica has recovered from possible data loss.
     LossRepaired,
 }
@@ -127,7 +127,7 @@ impl GroupRecord {
             }
             Record::Reset(mark) => (KIND_RESET, mark.term, mark.index.0),
             Record::RepeatedReset(mark) => (KIND_REPEATED_RESET, mark.term, mark.index.0),
-            Record::Retired => (KIND_RETIRED, Term(0), 0),
+            Record::GroupRetired => (KIND_GROUP_RETIRED, Term(0), 0),
             Record::DataLoss(doubt, _) => (KIND_DATA_LOSS, Term(0), doubt.resume_after.0),
             Record::LossRepaired => (KIND_LOSS_REPAIRED, Term(0), 0),
         };
@@ -147,16 +147,16 @@ impl GroupRecord {
             put_at(&mut bytes, AT_LENGTH, &length.to_le_bytes());
         }
         // A wrong length would shift the payloads of all later records, under a valid checksum.
-        assert_eq!(Descriptor(&bytes).payload_length(), self.payload().len(), "kind {kind}");
+        assert_eq!(RecordDescriptor(&bytes).payload_length(), self.payload().len(), "kind {kind}");
         bytes
     }
 }
 
 /// An encoded row of a batch's descriptor table.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Descriptor<'a>(pub(super) &'a [u8]);
+pub(super) struct RecordDescriptor<'a>(pub(super) &'a [u8]);
 
-impl Descriptor<'_> {
+impl RecordDescriptor<'_> {
     pub(super) fn group(self) -> GroupId {
         GroupId(u32_at(self.0, AT_GROUP))
     }
@@ -167,7 +167,7 @@ impl Descriptor<'_> {
         entries.contains(&self.0[AT_KIND]).then(|| self.index())
     }
 
-    pub(super) fn is_copy(self) -> bool {
+    pub(super) fn is_entry_copy(self) -> bool {
         matches!(self.0[AT_KIND], KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY)
     }
 
@@ -180,7 +180,7 @@ impl Descriptor<'_> {
     }
 
     /// Decodes the record. Returns `None` if its kind is unknown.
-    pub(super) fn record(self, payload: &[u8]) -> Option<GroupRecord> {
+    pub(super) fn decode_record(self, payload: &[u8]) -> Option<GroupRecord> {
         let record = match self.0[AT_KIND] {
             KIND_ENTRY | KIND_POST_V1_ENTRY => Record::Entry(self.entry(payload)),
             KIND_ENTRY_COPY | KIND_POST_V1_ENTRY_COPY => Record::EntryCopy(self.entry(payload)),
@@ -188,12 +188,12 @@ impl Descriptor<'_> {
                 term: self.term(),
                 vote: (self.index().0 != 0).then(|| NodeId(self.index().0)),
             }),
-            KIND_RESET => Record::Reset(self.snapshot_mark()),
-            KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_mark()),
-            KIND_RETIRED => Record::Retired,
+            KIND_RESET => Record::Reset(self.snapshot_position()),
+            KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_position()),
+            KIND_GROUP_RETIRED => Record::GroupRetired,
             KIND_DATA_LOSS => {
                 let loss = LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
-                Record::DataLoss(loss, LossId(u64_at(self.0, AT_TIMESTAMP)))
+                Record::DataLoss(loss, DamageId(u64_at(self.0, AT_TIMESTAMP)))
             }
             KIND_LOSS_REPAIRED => Record::LossRepaired,
             _ => return None,
@@ -218,7 +218,7 @@ impl Descriptor<'_> {
             KIND_HARD_STATE => "hard state",
             KIND_RESET => "reset",
             KIND_REPEATED_RESET => "standing reset",
-            KIND_RETIRED => "retired",
+            KIND_GROUP_RETIRED => "retired",
             KIND_DATA_LOSS => "doubt",
             KIND_LOSS_REPAIRED => "certain",
             _ => "unknown",
@@ -234,8 +234,8 @@ impl Descriptor<'_> {
         WallTime(u64_at(self.0, AT_TIMESTAMP))
     }
 
-    fn snapshot_mark(self) -> SnapshotMark {
-        SnapshotMark { index: self.index(), term: self.term() }
+    fn snapshot_position(self) -> SnapshotPosition {
+        SnapshotPosition { index: self.index(), term: self.term() }
     }
 
     pub(super) fn term(self) -> Term {
@@ -263,7 +263,7 @@ const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;
 const KIND_RESET: u8 = 3;
 const KIND_REPEATED_RESET: u8 = 4;
-const KIND_RETIRED: u8 = 5;
+const KIND_GROUP_RETIRED: u8 = 5;
 const KIND_ENTRY_COPY: u8 = 6;
 const KIND_DATA_LOSS: u8 = 7;
 const KIND_LOSS_REPAIRED: u8 = 8;

@@ -7,14 +7,14 @@ use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
 use super::batch_chain::{BatchChain, SalvageBounds};
-use super::damage::{Damage, LossId};
+use super::damage::{DamageId, DamagedRange};
 use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
 use super::segment_index::SegmentIndex;
 use super::{
     BLOCK, BatchNumber, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError, LossRecord,
-    PayloadBudget, SegmentId, SnapshotMark,
+    PayloadBudget, SegmentId, SnapshotPosition,
 };
 
 /// Reads a core's log after a restart.
@@ -36,16 +36,17 @@ pub struct Recovery {
     /// The segments passed to `feed_segment`, in log order.
     replayed_segments: Vec<SegmentId>,
     /// The chains of checksum-linked batches found so far.
-    chains: Vec<BatchChain>,
-    /// The highest durable batch, log start and process run seen so far. Even stale batches give valid lower bounds.
+    batch_chains: Vec<BatchChain>,
+    /// The highest durable batch, first needed batch and restart count in the headers seen so far. Even stale batches
+    /// give valid lower bounds.
     watermarks: BatchWatermarks,
     /// For each segment, the total size of the batches found after its checksum-linked sequence of batches ends.
-    orphan_bytes: VecMap<SegmentId, u64>,
-    /// The first recovery pass's `watermarks`. Set only in the second pass, which reads past damage as one chain.
-    salvage_watermarks: Option<BatchWatermarks>,
+    unchained_batch_bytes: VecMap<SegmentId, u64>,
+    /// The `watermarks` from the first recovery pass. Set only in the second pass, which replays past damaged batches.
+    first_pass_watermarks: Option<BatchWatermarks>,
 }
 
-/// The highest durable batch, log start and process run that any batch header reports.
+/// The highest values in any batch header of the durable batch, the first needed batch and the restart counter.
 #[derive(Clone, Copy, Debug, Default)]
 struct BatchWatermarks {
     durable_upto: BatchNumber,
@@ -68,7 +69,7 @@ pub struct RecoveredLog {
     /// Bytes of batches after the end of the log: never acknowledged, and ignored.
     pub torn_bytes: u64,
     /// The damaged parts of the log.
-    pub damage: Vec<Damage>,
+    pub damage: Vec<DamagedRange>,
     /// Whether groups without any record in the log may also have lost data.
     pub has_unknown_loss: bool,
 }
@@ -79,7 +80,7 @@ pub struct RecoveredGroup {
     /// The last hard state.
     pub hard_state: Option<HardStateRecord>,
     /// The last log reset, if any. A snapshot that covers this position must exist.
-    pub last_reset: Option<SnapshotMark>,
+    pub last_reset: Option<SnapshotPosition>,
     /// The logged record of possible data loss, if one is in effect.
     pub data_loss: Option<LossRecord>,
     /// Whether entries were lost. If so, `entries` holds those before the loss.
@@ -101,19 +102,19 @@ pub struct LogState {
     pub(super) last_crc: u32,
     /// The highest batch recorded on disk as durable. Damage up to this batch is detectable.
     pub(super) logged_durable_upto: BatchNumber,
-    /// The last batch with records.
+    /// The number of the log's last non-empty batch.
     pub(super) last_data_batch: BatchNumber,
-    /// The highest process run number found on disk.
+    /// The highest restart counter found in the log's headers.
     pub(super) process_run: u32,
     /// One more than the highest segment sequence number found.
     pub(super) next_sequence: u64,
     /// One more than the highest segment id found.
     pub(super) next_segment_id: u32,
-    /// The fingerprints of the damage found.
-    pub(super) known_losses: Vec<LossId>,
+    /// The IDs of the damaged log ranges that recovery found, for the data-loss records that are written next.
+    pub(super) known_losses: Vec<DamageId>,
     pub(super) spare_segments: VecDeque<SegmentId>,
-    /// Released segments whose release may be recorded only in a batch that recovery discarded. They can be overwritten
-    /// once a new batch records the release.
+    /// Segments that the log no longer needs, but must not overwrite until a new batch records their release. The batch
+    /// that recorded it before may have been discarded by recovery.
     pub(super) released_segments: Vec<SegmentId>,
 }
 
@@ -138,8 +139,8 @@ impl RecoveredLog {
 }
 
 impl RecoveredGroup {
-    /// Returns the state of a group that has no records in a log with unknown losses, so its votes may be lost. `here`
-    /// is whether the group is known to have a replica on this node; if not, only its votes matter.
+    /// Returns the state of a group that has no surviving records, but whose votes may have been in unreadable batches.
+    /// `here` is whether the group is known to have a replica on this node; if not, only its votes matter.
     #[must_use]
     pub fn with_votes_lost(here: bool) -> Self {
         Self { votes_lost: true, retired: !here, ..Self::default() }
@@ -165,10 +166,10 @@ impl Recovery {
             blank_segments: Vec::new(),
             headers: VecMap::new(),
             replayed_segments: Vec::new(),
-            chains: Vec::new(),
+            batch_chains: Vec::new(),
             watermarks: BatchWatermarks::default(),
-            orphan_bytes: VecMap::new(),
-            salvage_watermarks: None,
+            unchained_batch_bytes: VecMap::new(),
+            first_pass_watermarks: None,
         }
     }
 
@@ -191,13 +192,13 @@ impl Recovery {
     /// durable end in advance. Returns `None` if the log is intact, or damaged at its very start.
     #[must_use]
     pub fn salvage_pass(&self) -> Option<Self> {
-        let first = self.first_segment().filter(|_| self.salvage_watermarks.is_none())?;
-        let chain = self.chains.iter().find(|chain| chain.contains(first))?;
+        let first = self.first_segment().filter(|_| self.first_pass_watermarks.is_none())?;
+        let chain = self.batch_chains.iter().find(|chain| chain.contains_segment(first))?;
         let damaged = chain.replay_error.is_none()
             && chain.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
-            salvage_watermarks: Some(self.watermarks),
+            first_pass_watermarks: Some(self.watermarks),
             watermarks: self.watermarks,
             payload_budget: self.payload_budget,
             ..Self::new(self.config)
@@ -221,8 +222,7 @@ impl Recovery {
         segment: SegmentId,
         first_block: &[u8],
     ) -> Result<Option<u64>, LogError> {
-        let Some(header) = SegmentHeader::decode(segment, first_block, &self.config.identity)?
-        else {
+        let Some(header) = SegmentHeader::decode(segment, first_block, &self.config.owner)? else {
             self.blank_segments.push(segment);
             return Ok(None);
         };
@@ -253,18 +253,18 @@ impl Recovery {
         let Some(&header) = self.headers.get(&segment) else {
             let is_blank = self.blank_segments.contains(&segment);
             assert!(is_blank, "{segment} fed before its head was inspected");
-            self.scan_orphans(segment, None, bytes, 0);
+            self.scan_unchained_batches(segment, None, bytes, 0);
             return Ok(());
         };
         let previous = self.replayed_segments.last().map(|id| self.headers[id].sequence);
         assert!(previous < Some(header.sequence), "{segment} fed out of order");
         self.replayed_segments.push(segment);
-        if let Some(watermarks) = self.salvage_watermarks {
+        if let Some(watermarks) = self.first_pass_watermarks {
             self.salvage_segment(segment, &header, bytes, watermarks);
             return Ok(());
         }
         let end = self.replay(segment, &header, bytes);
-        self.scan_orphans(segment, Some(&header), bytes, end);
+        self.scan_unchained_batches(segment, Some(&header), bytes, end);
         Ok(())
     }
 
@@ -284,10 +284,10 @@ impl Recovery {
         {
             return;
         }
-        if self.chains.is_empty() {
-            self.chains.push(BatchChain::new(self.payload_budget));
+        if self.batch_chains.is_empty() {
+            self.batch_chains.push(BatchChain::new(self.payload_budget));
         }
-        let chain = &mut self.chains[0];
+        let chain = &mut self.batch_chains[0];
         let before =
             chain.segment_index.segments.back().map(|last| self.headers[&last.id].sequence);
         let has_order = |order| self.headers.values().any(|header| header.sequence == order);
@@ -303,25 +303,27 @@ impl Recovery {
         }
         let later = self.headers.values().filter(|later| later.sequence > header.sequence);
         let later_segments = later.map(|later| (later.first_batch, later.process_run)).collect();
-        chain.detect_damaged_successor(segment, header.salt, bytes, BLOCK);
+        chain.detect_damaged_next_batch(segment, header.salt, bytes, BLOCK);
         let bounds = SalvageBounds { durable_upto: watermarks.durable_upto, later_segments };
         chain.salvage_segment(segment, header, bytes, &bounds);
     }
 
-    /// Replays a segment's leading batches into a known or new checksum chain. Returns the offset at which they end.
+    /// Replays a segment's batches for as long as their checksums link up, continuing a known `BatchChain` or starting
+    /// a new one. Returns the offset at which they end.
     fn replay(&mut self, segment: SegmentId, header: &SegmentHeader, bytes: &[u8]) -> usize {
         let first = Batch::parse(&bytes[BLOCK..], header.salt);
         let first = first.filter(|first| first.header.number == header.first_batch);
         let Some(first) = first.filter(Batch::payload_is_intact) else {
-            for chain in &mut self.chains {
-                chain.detect_damaged_successor(segment, header.salt, bytes, BLOCK);
+            for chain in &mut self.batch_chains {
+                chain.detect_damaged_next_batch(segment, header.salt, bytes, BLOCK);
             }
             return BLOCK;
         };
-        let position = self.chains.iter().position(|chain| chain.is_followed_by(&first.header));
+        let position =
+            self.batch_chains.iter().position(|chain| chain.is_followed_by(&first.header));
         let chain = match position {
-            Some(position) => &mut self.chains[position],
-            None => self.chains.push_mut(BatchChain::new(self.payload_budget)),
+            Some(position) => &mut self.batch_chains[position],
+            None => self.batch_chains.push_mut(BatchChain::new(self.payload_budget)),
         };
         let watermarks = &mut self.watermarks;
         chain.replay_segment(segment, header, bytes, |batch| watermarks.observe_batch(batch));
@@ -329,8 +331,8 @@ impl Recovery {
         usize::try_from(end).expect("an offset within bytes")
     }
 
-    /// Scans `bytes` from `offset` for batches outside every checksum chain, and updates `watermarks` from their headers.
-    fn scan_orphans(
+    /// Scans `bytes` from `offset` for batches that were not replayed, and updates `watermarks` from their headers.
+    fn scan_unchained_batches(
         &mut self,
         segment: SegmentId,
         header: Option<&SegmentHeader>,
@@ -338,7 +340,7 @@ impl Recovery {
         mut offset: usize,
     ) {
         while offset < bytes.len() {
-            let Some(batch) = self.parse_orphan_batch(header, &bytes[offset..]) else {
+            let Some(batch) = self.parse_unchained_batch(header, &bytes[offset..]) else {
                 offset += BLOCK;
                 continue;
             };
@@ -346,14 +348,14 @@ impl Recovery {
             // Skip only one block of a partly overwritten batch, because another batch may start inside it.
             let whole = batch.payload_is_intact();
             let extent = if whole { batch.disk_bytes() } else { BLOCK };
-            *self.orphan_bytes.entry(segment).or_default() += extent as u64;
+            *self.unchained_batch_bytes.entry(segment).or_default() += extent as u64;
             offset += extent;
         }
     }
 
     /// Parses the batch at the start of `bytes`, if its salt belongs to this segment or to a newer one. A newer salt
     /// means that the file was reused, but the write of its new header was lost.
-    fn parse_orphan_batch<'a>(
+    fn parse_unchained_batch<'a>(
         &self,
         header: Option<&SegmentHeader>,
         bytes: &'a [u8],
@@ -373,7 +375,7 @@ impl Recovery {
     /// If anything that was durable is damaged or missing.
     pub fn finish(mut self) -> Result<RecoveredLog, LogError> {
         if self.watermarks.log_start == BatchNumber(0) || self.first_batch_is_torn() {
-            return self.finish_empty();
+            return self.finish_empty_log();
         }
         let mut chain = self.take_log_chain()?;
         self.record_tail_damage(&mut chain);
@@ -382,9 +384,10 @@ impl Recovery {
         let groups = chain.take_groups();
         flag_lost_votes(&mut chain.segment_index, &groups);
         let (batch_count, replayed_bytes) = (chain.batch_count, chain.replayed_bytes);
-        let known_losses = damage.iter().map(Damage::loss_id).collect();
-        let torn_bytes =
-            chain.write_head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
+        let known_losses = damage.iter().map(DamagedRange::loss_id).collect();
+        let torn_bytes = chain
+            .write_head
+            .and_then(|head| self.unchained_batch_bytes.get(&head.segment).copied());
         let torn_bytes = torn_bytes.unwrap_or(0);
         let log_state = LogState { known_losses, ..self.into_state(chain) };
         Ok(RecoveredLog {
@@ -408,7 +411,7 @@ impl Recovery {
             chain.mark_batches_lost(segment, offset, upto.0);
             chain.last_batch = upto;
             chain.write_head = None;
-        } else if let Some((segment, offset)) = chain.damaged_successor {
+        } else if let Some((segment, offset)) = chain.damaged_next_batch {
             chain.mark_batches_lost(segment, offset, chain.last_batch.next().0);
             chain.write_head = None;
         }
@@ -422,11 +425,13 @@ impl Recovery {
         let segment = self.replayed_segments.iter().rfind(is_first);
         self.watermarks.log_start == first
             && self.watermarks.durable_upto < first
-            && !segment.is_some_and(|&first| self.chains.iter().any(|chain| chain.contains(first)))
+            && !segment.is_some_and(|&first| {
+                self.batch_chains.iter().any(|chain| chain.contains_segment(first))
+            })
     }
 
     /// Completes a recovery that found no batch: the log was never written, or is entirely lost.
-    fn finish_empty(self) -> Result<RecoveredLog, LogError> {
+    fn finish_empty_log(self) -> Result<RecoveredLog, LogError> {
         let start = BatchNumber(1);
         if self.watermarks.durable_upto >= start {
             return Err(LogError::MissingSegment { start });
@@ -437,28 +442,30 @@ impl Recovery {
         })
     }
 
-    /// Removes and returns the batch chain that forms the log, after checking that it is complete.
+    /// Takes the sequence of checksum-linked batches that is the current log, after checking that it is complete.
     fn take_log_chain(&mut self) -> Result<BatchChain, LogError> {
         let start = self.watermarks.log_start;
         let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
-        let Some(position) = self.chains.iter().position(|chain| chain.contains(first)) else {
+        let Some(position) =
+            self.batch_chains.iter().position(|chain| chain.contains_segment(first))
+        else {
             let (segment, offset) = (first, BLOCK as u64);
             return Err(LogError::Corrupt { segment, offset, batch: start, entries: Vec::new() });
         };
-        let mut chain = self.chains.swap_remove(position);
+        let mut chain = self.batch_chains.swap_remove(position);
         if let Some(fault) = chain.replay_error {
             return Err(fault);
         }
         let short = chain.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
-        if short && self.salvage_watermarks.is_none() {
+        if short && self.first_pass_watermarks.is_none() {
             return Err(self.corruption_error(chain));
         }
-        chain.released_upto = chain.segment_index.drop_segments_before(first);
+        chain.last_released_indices = chain.segment_index.drop_segments_before(first);
         Ok(chain)
     }
 
-    /// Builds the error for the missing batch that should follow `chain`.
+    /// Builds the error for a missing batch, which should follow the replayed batches in `chain`.
     fn corruption_error(&self, chain: BatchChain) -> LogError {
         let batch = chain.last_batch.next();
         let head = chain.write_head.expect("a strand lies in a segment");
@@ -478,7 +485,7 @@ impl Recovery {
         let order = |id: &SegmentId| self.headers.get(id).map(|header| header.sequence);
         let is_released = |id: &SegmentId| order(id).is_some() && order(id) < start;
         let (released_segments, mut spares): (Vec<_>, Vec<_>) =
-            all().filter(|&id| !chain.contains(id)).partition(is_released);
+            all().filter(|&id| !chain.contains_segment(id)).partition(is_released);
         // Reuse abandoned segments before blank ones, so that their stale batches are overwritten soon.
         spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {

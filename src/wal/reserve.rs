@@ -40,7 +40,7 @@ impl DiskReserve {
         self.lacks_space && free_bytes_after_staged(log) < log.segment_bytes()
     }
 
-    /// Whether the disk is full and half of the reserve is used. The rest is kept for terms and votes.
+    /// Whether the disk is full and under half a segment of log space is left, which is kept for terms and votes.
     #[inline]
     pub fn is_low(&self, log: &Log) -> bool {
         self.is_full && free_bytes_after_staged(log) < log.segment_bytes() / 2
@@ -60,7 +60,7 @@ impl DiskReserve {
         if !is_urgent && self.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        // Recycled segments may have made a new file unnecessary.
+        // The disk no longer counts as full if a recycled segment has become available in the meantime.
         self.is_full &= !log.has_spare();
         self.retry_at = None;
         if !(self.yields_to_snapshot && log.has_spare()) {
@@ -116,7 +116,7 @@ mod tests {
 
     /// Returns a log with one spare, where creating a second spare failed at time 0.
     fn log_short_of_space() -> (DiskReserve, Log) {
-        let config = LogConfig { identity: LogOwner::default(), segment_bytes: 1 << 20, seed: 1 };
+        let config = LogConfig { owner: LogOwner::default(), segment_bytes: 1 << 20, seed: 1 };
         let (mut reserve, mut log) = (DiskReserve::default(), Log::new(config));
         let first = wanted_segment(&mut reserve, &mut log, Time(0)).expect("a first segment");
         reserve.segment_ready(&mut log, first);

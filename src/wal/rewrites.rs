@@ -17,16 +17,16 @@ pub(super) struct RewrittenEntries {
 }
 
 impl RewrittenEntries {
-    pub(super) fn add(&mut self, copy: EntryRecord) {
+    pub(super) fn add_intact_copy(&mut self, copy: EntryRecord) {
         self.intact_copies.insert(copy.index, copy);
     }
 
-    /// Records that a copy of the entry at `index` is unreadable.
+    /// Records that the entry at `index` was rewritten to a newer segment, but is unreadable there.
     pub(super) fn add_damaged(&mut self, index: Index) {
         self.damaged_indices.insert(index);
     }
 
-    /// Drops the copies from `index` on, because those entries were replaced or dropped.
+    /// Drops the rewritten entries from `index` on, because the group has replaced or dropped those entries.
     pub(super) fn truncate_from(&mut self, index: Index) {
         self.intact_copies.split_off(&index);
         self.damaged_indices.split_off(&index);

@@ -10,7 +10,7 @@ use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    pub(super) identity: LogOwner,
+    pub(super) owner: LogOwner,
     /// The segment's sequence number in the log. Never reused.
     pub(super) sequence: u64,
     /// The salt that every batch in the segment must carry.
@@ -28,10 +28,10 @@ impl SegmentHeader {
         let mut bytes = [0; SECTOR_BYTES];
         put_at(&mut bytes, AT_MAGIC, MAGIC);
         put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
-        put_at(&mut bytes, AT_CLUSTER, &self.identity.cluster.0.to_le_bytes());
-        put_at(&mut bytes, AT_NODE, &self.identity.node.0.to_le_bytes());
-        put_at(&mut bytes, AT_INCARNATION, &self.identity.incarnation.0.to_le_bytes());
-        put_at(&mut bytes, AT_CORE, &self.identity.core.0.to_le_bytes());
+        put_at(&mut bytes, AT_CLUSTER, &self.owner.cluster.0.to_le_bytes());
+        put_at(&mut bytes, AT_NODE, &self.owner.node.0.to_le_bytes());
+        put_at(&mut bytes, AT_INCARNATION, &self.owner.incarnation.0.to_le_bytes());
+        put_at(&mut bytes, AT_CORE, &self.owner.core.0.to_le_bytes());
         put_at(&mut bytes, AT_PROCESS_RUN, &self.process_run.to_le_bytes());
         put_at(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
         put_at(&mut bytes, AT_SALT, &self.salt.to_le_bytes());
@@ -85,7 +85,7 @@ impl SegmentHeader {
 
     fn read(bytes: &[u8]) -> Self {
         Self {
-            identity: LogOwner {
+            owner: LogOwner {
                 cluster: ClusterId(u64_at(bytes, AT_CLUSTER)),
                 node: NodeId(u64_at(bytes, AT_NODE)),
                 incarnation: Incarnation(u64_at(bytes, AT_INCARNATION)),
@@ -100,7 +100,7 @@ impl SegmentHeader {
     }
 
     fn check_identity(&self, segment: SegmentId, expected: &LogOwner) -> Result<(), LogError> {
-        let found = &self.identity;
+        let found = &self.owner;
         let parts = [
             ("cluster", found.cluster.0, expected.cluster.0),
             ("node", found.node.0, expected.node.0),

@@ -8,12 +8,12 @@ use std::ops::Range;
 use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Index};
 
-use super::damage::LossId;
+use super::damage::DamageId;
 use super::locations::{EntryLocations, EntryRun};
 use super::planted::{PlantedBug, is_planted};
 use super::read_span::{BatchExtents, Extent, ReadSpan};
 use super::record::{GroupRecord, Record};
-use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotMark};
+use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotPosition};
 
 /// The in-memory index of a log: its segments, per-group state and entry locations.
 #[derive(Debug, Default)]
@@ -34,35 +34,35 @@ pub(super) struct Segment {
     pub(super) id: SegmentId,
     /// The number of the segment's first batch (its preamble).
     pub(super) first_batch: BatchNumber,
-    /// Whether the preamble is damaged. The log cannot start with such a segment, so it is released together with its
-    /// predecessor.
+    /// Whether the segment's first batch, which repeats each group's state, is damaged. The log cannot start with such
+    /// a segment, so it is released together with the previous segment.
     preamble_damaged: bool,
     salt: u64,
     /// The positions of the segment's batches that contain entries.
-    extents: BatchExtents,
+    batch_extents: BatchExtents,
     /// The groups that still need this segment. Grows only in the last segment.
     group_pins: VecMap<GroupId, SegmentPin>,
-    /// The last batch issued when the segment was first seen unpinned. That batch may contain the record that freed the
-    /// segment, so the segment stays until the batch is durable.
+    /// The last batch issued when the segment was first seen to be needed by no group. That batch may contain the
+    /// record that freed the segment, so the segment stays until the batch is durable.
     unpinned_since: Option<BatchNumber>,
     /// The number of reads in flight. The segment is not released until they complete.
     reads_in_flight: u32,
 }
 
-/// The entries for which one group still needs a segment.
+/// One group's live entries in a segment, which keep the segment from being released.
 #[derive(Clone, Copy, Debug, Default)]
 struct SegmentPin {
     /// The group's last entry in the segment that is not replaced, rewritten or covered by a snapshot.
     last: Index,
-    /// The size of the entries that were needed when written: an upper bound on the cost of rewriting them.
-    bytes: usize,
+    /// The size of the group's entries that were live when written here: an upper bound on the cost of moving them.
+    entry_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GroupState {
     pub(super) hard_state: Option<HardStateRecord>,
     /// The snapshot position at which the group's log was last reset.
-    pub(super) last_reset: Option<SnapshotMark>,
+    pub(super) last_reset: Option<SnapshotPosition>,
     /// Whether the group has left this node, so that only its hard state still matters.
     retired: bool,
     /// The kind of data that the group's replica may have lost.
@@ -74,7 +74,7 @@ pub(super) struct GroupState {
     snapshot_index: Index,
 }
 
-/// An entry that neither follows the group's last one nor replaces one.
+/// The error for an entry whose index would leave a gap after the group's last entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {index} of {group} comes after entry {last}")]
 pub(super) struct IndexGap {
@@ -83,24 +83,24 @@ pub(super) struct IndexGap {
     last: Index,
 }
 
-/// A group that needs the oldest segment.
+/// A group whose entries keep the log's oldest segment from being released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PinningGroup {
-    /// The ID of the group that needs the segment.
+    /// The ID of the group whose entries keep the oldest segment in use.
     pub group: GroupId,
     /// The group's last needed entry in the oldest segment.
     pub last: Index,
     /// An upper bound on the bytes needed to rewrite the group's entries in the oldest segment.
-    pub bytes: usize,
+    pub entry_bytes: usize,
 }
 
 impl GroupState {
-    /// Whether `mark` is already recorded as the group's latest log reset.
-    fn was_reset_at(&self, mark: SnapshotMark) -> bool {
+    /// Whether the group's log was last reset to the snapshot position `mark`.
+    fn was_reset_at(&self, mark: SnapshotPosition) -> bool {
         !self.retired && self.last_reset == Some(mark)
     }
 
-    /// Whether the entry at `index` has been dropped by a retirement, reset or truncation.
+    /// Whether the entry at `index` was dropped, because the group left this node or its log was reset or truncated.
     fn is_entry_dropped(&self, index: Index) -> bool {
         self.retired
             || self.last_reset.is_some_and(|mark| index <= mark.index)
@@ -116,7 +116,7 @@ impl SegmentIndex {
             first_batch,
             preamble_damaged: false,
             salt,
-            extents: BatchExtents::default(),
+            batch_extents: BatchExtents::default(),
             group_pins: VecMap::new(),
             unpinned_since: None,
             reads_in_flight: 0,
@@ -130,7 +130,7 @@ impl SegmentIndex {
     /// Records the position of `batch` in the last segment.
     pub(super) fn record_extent(&mut self, batch: BatchNumber, extent: Extent) {
         let current = self.segments.back_mut().expect("a batch lies in a segment");
-        current.extents.push(current.first_batch, batch, extent);
+        current.batch_extents.push(current.first_batch, batch, extent);
     }
 
     /// Whether the last segment can contain `batch`: the distance from its first batch must fit 32 bits.
@@ -164,7 +164,8 @@ impl SegmentIndex {
                 {
                     return Err(IndexGap { group, index, last });
                 }
-                // The group's last index is unknown if recovery found only rewritten entries, so assume a replacement.
+                // If the last index is unknown (recovery found only rewritten entries), assume that this entry replaces
+                // others.
                 let replaces =
                     group_state.last_index.replace(index).is_none_or(|last| index <= last);
                 let is_needed = index > group_state.snapshot_index;
@@ -182,7 +183,8 @@ impl SegmentIndex {
             Record::HardState(state) => group_state.hard_state = Some(*state),
             Record::RepeatedReset(mark) if group_state.was_reset_at(*mark) => return Ok(false),
             Record::RepeatedReset(mark) => {
-                // This reset was not seen before: the log starts here, or the original record and those after it were lost.
+                // Apply the repeated reset, because its original record was not seen: the log starts in this segment,
+                // or that record and those after it were lost.
                 *group_state = GroupState {
                     last_reset: Some(*mark),
                     last_index: None,
@@ -197,7 +199,7 @@ impl SegmentIndex {
                 group_state.retired = false;
                 self.drop_entries(group);
             }
-            Record::Retired => {
+            Record::GroupRetired => {
                 let (hard_state, data_loss) =
                     (group_state.hard_state, LossRecord::for_retired_group(group_state.data_loss));
                 *group_state =
@@ -214,7 +216,7 @@ impl SegmentIndex {
         Ok(true)
     }
 
-    /// Whether the group has dropped its entry at `index`, so that a copy written now would be ignored.
+    /// Whether the group has dropped its entry at `index`, so that rewriting it to a new segment would have no effect.
     pub(super) fn is_entry_dropped(&self, group: GroupId, index: Index) -> bool {
         self.groups.get(&group).is_some_and(|state| state.is_entry_dropped(index))
     }
@@ -245,21 +247,22 @@ impl SegmentIndex {
             self.pin_last_segment(group, index, bytes);
         }
         let Some(at) = before.map(|before| self.segment_of(before)) else { return };
-        // Recompute the old segment's pin only when its last needed entry moves, because no other entry affects the pin.
+        // Whether the group still needs the old segment can change only when its last needed entry there is rewritten.
         if self.segments[at].group_pins.get(&group).is_some_and(|pin| pin.last == index) {
             self.recompute_pin(at, group, index);
         }
     }
 
-    /// Pins the last segment for the entry of `group` at `index`, which no snapshot covers.
+    /// Keeps the newest segment from being released, because no snapshot covers its entry of `group` at `index`.
     fn pin_last_segment(&mut self, group: GroupId, index: Index, bytes: usize) {
         let current = self.segments.back_mut().expect("an entry lies in a segment");
         let pin = current.group_pins.entry(group).or_default();
         pin.last = pin.last.max(index);
-        pin.bytes += bytes;
+        pin.entry_bytes += bytes;
     }
 
-    /// Recomputes the group's pin on segment `at`, after its entries from `from` on were dropped or moved.
+    /// Recomputes the last entry that the group needs in segment `at`, after its entries from `from` on were dropped or
+    /// moved.
     fn recompute_pin(&mut self, at: usize, group: GroupId, from: Index) {
         let (batches, trimmed) = (self.batch_range(at), self.snapshot_index(group));
         let held = &mut self.segments[at].group_pins;
@@ -305,7 +308,7 @@ impl SegmentIndex {
         self.locations.remove(&group);
     }
 
-    /// Removes the group's pin from each segment whose last needed entry satisfies `is_free`.
+    /// Marks a segment as no longer needed by `group` if `is_free` accepts the group's last live entry in it.
     fn unpin_if(&mut self, group: GroupId, is_free: impl Fn(Index) -> bool) {
         for segment in &mut self.segments {
             if segment.group_pins.get(&group).is_some_and(|pin| is_free(pin.last)) {
@@ -314,24 +317,26 @@ impl SegmentIndex {
         }
     }
 
-    /// Returns how many segments must be released together: the oldest, and its successors with damaged preambles.
+    /// Returns how many segments must be released together: the oldest, and the following ones whose first batch (which
+    /// repeats each group's state) is damaged.
     fn segments_released_together(&self) -> usize {
         1 + self.segments.iter().skip(1).take_while(|segment| segment.preamble_damaged).count()
     }
 
-    /// Returns the first pinned segment among those to be released next, or the oldest segment if none is pinned. Never
-    /// returns the segment being written.
+    /// Returns the first segment that a group still needs among those to be released next, or else the oldest segment.
+    /// Never returns the segment being written.
     pub(super) fn oldest_segment(&self) -> Option<&Segment> {
-        self.position_of_oldest().map(|at| &self.segments[at])
+        self.oldest_segment_position().map(|at| &self.segments[at])
     }
 
-    fn position_of_oldest(&self) -> Option<usize> {
+    fn oldest_segment_position(&self) -> Option<usize> {
         let mut next = self.segments.iter().take(self.segments_released_together());
         let at = next.position(|segment| !segment.group_pins.is_empty()).unwrap_or_default();
         (at + 1 < self.segments.len()).then_some(at)
     }
 
-    /// Retains each group's entries from the given index on, replacing earlier requests. `next` is the next batch.
+    /// Keeps the segments that hold each group's entries from the given index on, overriding earlier calls. `next` is
+    /// the number of the next batch to be written.
     pub(super) fn retain_entries(
         &mut self,
         needs: impl Iterator<Item = (GroupId, Index)>,
@@ -341,7 +346,7 @@ impl SegmentIndex {
         self.retain_from_batch = needs.map(|need| batch(need).unwrap_or(next)).min();
     }
 
-    /// Returns how many of the newest segments `retain_entries` keeps in use.
+    /// Returns how many of the newest segments cannot be released because of a `retain_entries` request.
     pub(super) fn retained_segments(&self) -> usize {
         let from = self.retain_from_batch.filter(|_| !self.segments.is_empty());
         from.map_or(0, |batch| self.segments.len() - self.segment_of(batch))
@@ -404,8 +409,11 @@ impl SegmentIndex {
         durable: BatchNumber,
         bytes_max: usize,
     ) -> Option<ReadSpan> {
-        let mut runs =
-            self.locations.get(&group)?.runs_from(from).take_while(|run| run.batch <= durable);
+        let mut runs = self
+            .locations
+            .get(&group)?
+            .entry_runs_from(from)
+            .take_while(|run| run.batch <= durable);
         let first = runs.next().filter(|run| run.first_index == from)?;
         let (segment, extent) = self.batch_extent(first.batch);
         let mut span = ReadSpan::new(segment.id, segment.salt, extent, (group, first));
@@ -419,8 +427,8 @@ impl SegmentIndex {
         Some(span)
     }
 
-    /// Like [`Self::locate_entries`], for the group whose wanted entry is earliest in the log. Also includes other groups'
-    /// wanted entries within the same `bytes_max`.
+    /// Like [`Self::locate_entries`] for several groups: the read starts at the earliest requested entry in the log,
+    /// and includes the other groups' requested entries that lie within `bytes_max`.
     pub(super) fn locate_for_groups(
         &self,
         wanted: &[(GroupId, Index)],
@@ -429,7 +437,7 @@ impl SegmentIndex {
     ) -> Option<ReadSpan> {
         let runs_of = |&(group, from): &(GroupId, Index)| {
             let runs =
-                self.locations.get(&group).into_iter().flat_map(move |it| it.runs_from(from));
+                self.locations.get(&group).into_iter().flat_map(move |it| it.entry_runs_from(from));
             // Stop if batch numbers decrease: reads go forwards, but a rewritten entry is stored after its successors.
             runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
                 let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
@@ -457,17 +465,17 @@ impl SegmentIndex {
 
     /// Returns the approximate log bytes from the group's entry at `from` to the end, or `None` if it is not stored.
     pub(super) fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
-        let first = self.locations.get(&group)?.runs_from(from).next()?;
+        let first = self.locations.get(&group)?.entry_runs_from(from).next()?;
         let (_, extent) = self.batch_extent(first.batch);
         let segments = self.segments.range(self.segment_of(first.batch)..);
-        let ends: u64 = segments.map(|segment| segment.extents.end_offset()).sum();
+        let ends: u64 = segments.map(|segment| segment.batch_extents.end_offset()).sum();
         Some(ends.saturating_sub(extent.offset))
     }
 
     /// Returns the segment and position of a batch that contains entries.
     fn batch_extent(&self, batch: BatchNumber) -> (&Segment, Extent) {
         let segment = &self.segments[self.segment_of(batch)];
-        let extent = segment.extents.find(segment.first_batch, batch);
+        let extent = segment.batch_extents.find(segment.first_batch, batch);
         (segment, extent.unwrap_or_else(|| panic!("batch {batch} was not placed")))
     }
 
@@ -484,28 +492,29 @@ impl SegmentIndex {
     /// Appends the groups that need the oldest segment, ordered by id.
     pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
         let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.group_pins);
-        out.extend(held.map(|(&group, &SegmentPin { last, bytes })| PinningGroup {
+        out.extend(held.map(|(&group, &SegmentPin { last, entry_bytes })| PinningGroup {
             group,
             last,
-            bytes,
+            entry_bytes,
         }));
     }
 
     /// Locates entries that pin the oldest segment, from batch `from` on, for one read of at most `bytes_max` but at
     /// least one batch. Returns `None` if there are none.
     pub(super) fn locate_rewrites(&self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
-        let at = self.position_of_oldest()?;
+        let at = self.oldest_segment_position()?;
         let oldest = &self.segments[at];
         let mut batches = self.batch_range(at);
         batches.start = batches.start.max(from);
         let mut needed = VecMap::new();
         for &group in oldest.group_pins.keys() {
             let Some(locations) = self.locations.get(&group) else { continue };
-            let runs = locations.runs_from(self.snapshot_index(group).next());
+            let runs = locations.entry_runs_from(self.snapshot_index(group).next());
             let in_segment = runs.filter(|run| batches.contains(&run.batch));
             needed.extend(in_segment.map(|run| ((run.batch, group, run.first_index), run)));
         }
-        let extent = |batch| oldest.extents.find(oldest.first_batch, batch).expect("was placed");
+        let extent =
+            |batch| oldest.batch_extents.find(oldest.first_batch, batch).expect("was placed");
         let mut needed = needed.into_iter().map(|((batch, group, _), run)| (batch, (group, run)));
         let (batch, first) = needed.next()?;
         let mut span = ReadSpan::new(oldest.id, oldest.salt, extent(batch), first);
@@ -522,13 +531,13 @@ impl SegmentIndex {
         for (&group, state) in &self.groups {
             let reset = state.last_reset.filter(|_| !is_planted(PlantedBug::PreambleWithoutResets));
             let reset = reset.map(Record::RepeatedReset);
-            let retired = state.retired.then_some(Record::Retired);
+            let retired = state.retired.then_some(Record::GroupRetired);
             let hard_state =
                 state.hard_state.filter(|_| !is_planted(PlantedBug::PreambleWithoutVotes));
             let hard_state = hard_state.map(Record::HardState);
             let loss_record = |loss| {
                 let loss = LossRecord { resume_after: Index(u64::MAX), ..loss };
-                Record::DataLoss(loss, LossId::NONE)
+                Record::DataLoss(loss, DamageId::NONE)
             };
             let loss = state.data_loss.filter(|_| !is_planted(PlantedBug::PreambleWithoutDoubts));
             let loss = loss.map(loss_record);

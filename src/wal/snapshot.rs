@@ -98,7 +98,7 @@ impl SnapshotWriter {
         let mut part = vec![0; FOOTER_BYTES];
         put_at(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
         put_at(&mut part, AT_FOOTER_CHUNKS, &self.chunk_count.to_le_bytes());
-        put_at(&mut part, AT_FOOTER_TOTAL, &self.content_bytes.to_le_bytes());
+        put_at(&mut part, AT_FOOTER_CONTENT_BYTES, &self.content_bytes.to_le_bytes());
         put_at(&mut part, AT_FOOTER_SECTIONS_CRC, &self.crc.to_le_bytes());
         let crc = crc32c(&part[AT_FOOTER_CHUNKS..]);
         put_at(&mut part, AT_FOOTER_CRC, &crc.to_le_bytes());
@@ -247,7 +247,7 @@ impl SectionParser {
         let footer = bytes.get(..FOOTER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let right = crc32c(&footer[AT_FOOTER_CHUNKS..]) == u32_at(footer, AT_FOOTER_CRC)
             && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunk_count
-            && u64_at(footer, AT_FOOTER_TOTAL) == self.content_bytes
+            && u64_at(footer, AT_FOOTER_CONTENT_BYTES) == self.content_bytes
             && u32_at(footer, AT_FOOTER_SECTIONS_CRC) == self.crc;
         if !right && !is_planted(PlantedBug::FooterUnchecked) {
             return Err(SnapshotError::Damaged { offset });
@@ -289,7 +289,7 @@ const FOOTER_TAG: u32 = u32::MAX;
 const AT_FOOTER_TAG: usize = 0;
 const AT_FOOTER_CRC: usize = 4;
 const AT_FOOTER_CHUNKS: usize = 8;
-const AT_FOOTER_TOTAL: usize = 16;
+const AT_FOOTER_CONTENT_BYTES: usize = 16;
 const AT_FOOTER_SECTIONS_CRC: usize = 24;
 const FOOTER_BYTES: usize = 32;
 
@@ -303,7 +303,7 @@ mod tests {
 
     fn sample_header() -> SnapshotHeader {
         SnapshotHeader {
-            identity: LogOwner {
+            creator: LogOwner {
                 cluster: ClusterId(1),
                 node: NodeId(2),
                 incarnation: Incarnation(3),
@@ -318,7 +318,7 @@ mod tests {
             learners: vec![NodeId(9), NodeId(10)],
             voters_next: vec![NodeId(1), NodeId(9)],
             incarnations: vec![(NodeId(2), Incarnation(77))],
-            merge_position: Vec::new(),
+            lane_positions: Vec::new(),
         }
     }
 
@@ -351,7 +351,7 @@ mod tests {
     fn lane_positions_are_stored_in_the_header() {
         let plain = encode_snapshot(&[b"one"]);
         for length in [1, 7, 8, 65] {
-            let header = SnapshotHeader { merge_position: vec![9; length], ..sample_header() };
+            let header = SnapshotHeader { lane_positions: vec![9; length], ..sample_header() };
             let good = snapshot_with_header(&header, &[b"one"]);
             assert_eq!(read_snapshot(&good), Ok((header.clone(), vec![&b"one"[..]])));
             assert_eq!(read_in_pieces(&good, 7), Ok((header, vec![b"one".to_vec()])));

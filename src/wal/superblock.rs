@@ -24,14 +24,14 @@ pub struct Superblock {
     /// Changes whenever the node's data directory is formatted.
     pub incarnation: Incarnation,
     /// The number of cores that have a log in this directory.
-    pub cores: u16,
+    pub core_count: u16,
     /// The number of groups at the cluster's first start, or 0 if this node joined later.
-    pub initial_groups: u32,
+    pub initial_group_count: u32,
     /// Bytes of each log segment.
     pub segment_bytes: u64,
-    /// The generation of the per-core directories. Incremented when `cores` or `segment_bytes` changes.
+    /// The generation of the per-core directories. Incremented when `core_count` or `segment_bytes` changes.
     pub generation: u32,
-    /// The random seed for the segment salts of this layout's logs.
+    /// The random seed from which the per-core logs of this `generation` derive their segment salts.
     pub log_seed: u64,
     /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING`] or older.
     pub core_mapping: u8,
@@ -57,7 +57,7 @@ pub enum SuperblockError {
         /// The version that this program reads.
         expected: u32,
     },
-    /// The two slots have different identities, or different contents with the same sequence number.
+    /// The superblock's two copies have different owners, or different contents with the same sequence number.
     #[error("the slots of the superblock contradict each other")]
     SlotsDisagree,
 }
@@ -65,13 +65,13 @@ pub enum SuperblockError {
 /// The state of one of the superblock's two slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotView {
-    /// The slot was never written.
+    /// This copy of the superblock was never written.
     Blank,
     /// The slot is corrupt, or contains a block meant for the other slot.
     Damaged,
     /// The slot has a format that this program cannot read.
     Unsupported(SuperblockError),
-    /// The slot contains this valid superblock.
+    /// This copy of the superblock is valid, and has the given contents.
     Valid(Superblock),
 }
 
@@ -85,7 +85,7 @@ impl Superblock {
     /// # Panics
     /// If there is no such slot.
     pub fn encode(&self, slot: u8) -> Vec<u8> {
-        assert!(usize::from(slot) < SLOT_COUNT, "no slot {slot}");
+        assert!(usize::from(slot) < COPY_COUNT, "no slot {slot}");
         let mut bytes = vec![0; BLOCK];
         put_at(&mut bytes, AT_MAGIC, MAGIC);
         put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
@@ -94,9 +94,9 @@ impl Superblock {
         put_at(&mut bytes, AT_NODE, &self.node.0.to_le_bytes());
         put_at(&mut bytes, AT_INCARNATION, &self.incarnation.0.to_le_bytes());
         put_at(&mut bytes, AT_SEGMENT_BYTES, &self.segment_bytes.to_le_bytes());
-        put_at(&mut bytes, AT_GROUPS, &self.initial_groups.to_le_bytes());
-        put_at(&mut bytes, AT_CORE_COUNT, &self.cores.to_le_bytes());
-        put_at(&mut bytes, AT_LAYOUT, &self.generation.to_le_bytes());
+        put_at(&mut bytes, AT_INITIAL_GROUPS, &self.initial_group_count.to_le_bytes());
+        put_at(&mut bytes, AT_CORE_COUNT, &self.core_count.to_le_bytes());
+        put_at(&mut bytes, AT_GENERATION, &self.generation.to_le_bytes());
         put_at(&mut bytes, AT_LOG_SEED, &self.log_seed.to_le_bytes());
         (bytes[AT_SLOT], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
@@ -108,8 +108,8 @@ impl Superblock {
     /// Returns the log configuration for `core`.
     pub fn log_config(&self, core: CoreId) -> LogConfig {
         let Self { cluster, node, incarnation, segment_bytes, log_seed, .. } = *self;
-        let identity = LogOwner { cluster, node, incarnation, core };
-        LogConfig { identity, segment_bytes, seed: log_seed }
+        let owner = LogOwner { cluster, node, incarnation, core };
+        LogConfig { owner, segment_bytes, seed: log_seed }
     }
 
     /// Reads both slots (each as found; short or empty counts as damaged). Returns the newest
@@ -117,7 +117,7 @@ impl Superblock {
     ///
     /// # Errors
     /// If neither slot is readable, one is of an unknown version, or they contradict each other.
-    pub fn decode(slots: [&[u8]; SLOT_COUNT]) -> Result<(Self, u8), SuperblockError> {
+    pub fn decode(slots: [&[u8]; COPY_COUNT]) -> Result<(Self, u8), SuperblockError> {
         if slots.iter().all(|slot| slot.iter().all(|&byte| byte == 0)) {
             return Err(SuperblockError::Blank);
         }
@@ -129,12 +129,12 @@ impl Superblock {
         }
     }
 
-    /// Decodes one slot without comparing it with the other.
+    /// Decodes one of the superblock's two copies (slots) without comparing it with the other.
     ///
     /// # Panics
     /// If there is no such slot.
     pub fn inspect_slot(bytes: &[u8], slot: u8) -> SlotView {
-        assert!(usize::from(slot) < SLOT_COUNT, "no slot {slot}");
+        assert!(usize::from(slot) < COPY_COUNT, "no slot {slot}");
         if bytes.iter().all(|&byte| byte == 0) {
             return SlotView::Blank;
         }
@@ -163,15 +163,15 @@ impl Superblock {
             node: NodeId(u64_at(bytes, AT_NODE)),
             incarnation: Incarnation(u64_at(bytes, AT_INCARNATION)),
             segment_bytes: u64_at(bytes, AT_SEGMENT_BYTES),
-            initial_groups: u32_at(bytes, AT_GROUPS),
-            cores: u16_at(bytes, AT_CORE_COUNT),
-            generation: u32_at(bytes, AT_LAYOUT),
+            initial_group_count: u32_at(bytes, AT_INITIAL_GROUPS),
+            core_count: u16_at(bytes, AT_CORE_COUNT),
+            generation: u32_at(bytes, AT_GENERATION),
             log_seed: u64_at(bytes, AT_LOG_SEED),
             core_mapping: bytes[AT_CORE_MAPPING],
         }))
     }
 
-    /// Returns the newer of `self` (slot 0) and `second` (slot 1), with its slot number.
+    /// Returns the newer of the superblock's copies, `self` (slot 0) and `second` (slot 1), with its slot number.
     fn pick_newer(self, second: Self) -> Result<(Self, u8), SuperblockError> {
         let identity = |block: &Self| (block.cluster, block.node, block.incarnation);
         if identity(&self) != identity(&second)
@@ -183,7 +183,7 @@ impl Superblock {
     }
 }
 
-const SLOT_COUNT: usize = 2;
+const COPY_COUNT: usize = 2;
 const MAGIC: &[u8; 8] = b"SUNSTSUP";
 const VERSION: u32 = 1;
 
@@ -197,11 +197,11 @@ const AT_CLUSTER: usize = 24;
 const AT_NODE: usize = 32;
 const AT_INCARNATION: usize = 40;
 const AT_SEGMENT_BYTES: usize = 48;
-const AT_GROUPS: usize = 56;
+const AT_INITIAL_GROUPS: usize = 56;
 const AT_CORE_COUNT: usize = 60;
 const AT_SLOT: usize = 62;
 const AT_CORE_MAPPING: usize = 63;
-const AT_LAYOUT: usize = 64;
+const AT_GENERATION: usize = 64;
 const AT_LOG_SEED: usize = 72;
 
 #[cfg(test)]
@@ -214,8 +214,8 @@ mod tests {
             cluster: ClusterId(7),
             node: NodeId(2),
             incarnation: Incarnation(3),
-            cores: 4,
-            initial_groups: 12,
+            core_count: 4,
+            initial_group_count: 12,
             segment_bytes: 64 << 20,
             generation: 5,
             log_seed: 0xA1B2_C3D4_E5F6_0718,
@@ -263,7 +263,7 @@ mod tests {
         let other = Superblock { node: NodeId(9), ..sample_superblock(2) };
         let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
         assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
-        let other = Superblock { cores: 5, ..sample_superblock(1) };
+        let other = Superblock { core_count: 5, ..sample_superblock(1) };
         let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
         assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
     }

@@ -27,7 +27,7 @@ pub fn log_owner() -> LogOwner {
 
 /// Returns the configuration of a log whose segments have `segment_blocks` blocks.
 pub fn test_config(segment_blocks: u64) -> LogConfig {
-    LogConfig { identity: log_owner(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
+    LogConfig { owner: log_owner(), segment_bytes: segment_blocks * BLOCK as u64, seed: 0x5EED }
 }
 
 /// A simulated disk: segment files, and in-flight writes that a power loss may discard.
@@ -73,7 +73,7 @@ impl Disk {
     }
 
     /// Completes the write at `position` of those in flight.
-    pub fn complete(&mut self, position: usize) -> WriteId {
+    pub fn complete_write(&mut self, position: usize) -> WriteId {
         let write = self.pending_writes.swap_remove(position);
         self.apply(&write, |_| true);
         write.id

@@ -6,14 +6,14 @@ use super::BatchNumber;
 
 /// Tracks the batches whose writes are in flight.
 #[derive(Debug, Default)]
-pub(super) struct WriteWindow {
-    /// This batch and all before it are durable; advanced by `complete`, never beyond `last_issued`.
+pub(super) struct InFlightWrites {
+    /// This batch and all before it are durable; advanced by `complete_write`, never beyond `last_issued`.
     durable_upto: BatchNumber,
     /// For each batch after `durable_upto`, in order, whether its write has completed. The first flag is always false.
     completion_flags: VecDeque<bool>,
 }
 
-impl WriteWindow {
+impl InFlightWrites {
     /// Creates a window with no writes in flight, where all batches up to `durable_upto` are durable.
     pub(super) fn new(durable_upto: BatchNumber) -> Self {
         Self { durable_upto, completion_flags: VecDeque::new() }
@@ -33,14 +33,14 @@ impl WriteWindow {
         self.completion_flags.iter().filter(|&&complete| !complete).count()
     }
 
-    /// Numbers the next batch, whose write is being issued.
+    /// Assigns the next batch number, and records that batch's write as in flight.
     pub(super) fn issue_batch(&mut self) -> BatchNumber {
         self.completion_flags.push_back(false);
         self.last_issued()
     }
 
     /// Records that the write of `batch` completed, and returns the last batch of the durable prefix.
-    pub(super) fn complete(&mut self, batch: BatchNumber) -> BatchNumber {
+    pub(super) fn complete_write(&mut self, batch: BatchNumber) -> BatchNumber {
         let is_in_window = batch > self.durable_upto && batch <= self.last_issued();
         assert!(is_in_window, "no write of batch {batch} is open");
         let position =
@@ -61,25 +61,25 @@ mod tests {
 
     #[test]
     fn only_a_gapless_prefix_of_completions_is_durable() {
-        let mut window = WriteWindow::new(BatchNumber(10));
+        let mut window = InFlightWrites::new(BatchNumber(10));
         for expected in 11..=14 {
             assert_eq!(window.issue_batch(), BatchNumber(expected));
         }
-        assert_eq!(window.complete(BatchNumber(12)), BatchNumber(10));
-        assert_eq!(window.complete(BatchNumber(13)), BatchNumber(10));
+        assert_eq!(window.complete_write(BatchNumber(12)), BatchNumber(10));
+        assert_eq!(window.complete_write(BatchNumber(13)), BatchNumber(10));
         assert_eq!(window.writes_in_flight(), 2);
-        assert_eq!(window.complete(BatchNumber(11)), BatchNumber(13));
+        assert_eq!(window.complete_write(BatchNumber(11)), BatchNumber(13));
         assert_eq!((window.writes_in_flight(), window.last_issued()), (1, BatchNumber(14)));
-        assert_eq!(window.complete(BatchNumber(14)), BatchNumber(14));
+        assert_eq!(window.complete_write(BatchNumber(14)), BatchNumber(14));
     }
 
     #[test]
     #[should_panic(expected = "completed twice")]
     fn a_write_completes_once() {
-        let mut window = WriteWindow::new(BatchNumber(0));
+        let mut window = InFlightWrites::new(BatchNumber(0));
         window.issue_batch();
         window.issue_batch();
-        window.complete(BatchNumber(2));
-        window.complete(BatchNumber(2));
+        window.complete_write(BatchNumber(2));
+        window.complete_write(BatchNumber(2));
     }
 }

@@ -12,31 +12,32 @@ const RESERVATION_BYTES: usize = 4;
 /// The mantissa bits with which a node's memory size is encoded.
 const MANTISSA_BITS: u32 = 8;
 
-/// Flag bits: reject excess commands; a data limit follows; keys without a TTL count against it; keys with a TTL do.
-const REJECTS_EXCESS: u8 = 1;
+/// The flag bits of a log entry's memory limit, in order: commands over the limit are rejected; a `maxmemory` limit
+/// follows; keys without a TTL count against it; keys with a TTL do.
+const REJECTS_OVER_LIMIT: u8 = 1;
 const HAS_DATA_LIMIT: u8 = 2;
-const COUNTS_PERSISTENT: u8 = 4;
-const COUNTS_EXPIRING: u8 = 8;
+const COUNTS_PERSISTENT_KEYS: u8 = 4;
+const COUNTS_EXPIRING_KEYS: u8 = 8;
 
-/// Flag bits: defer commands that exceed the data limit; the entry renews the locks of pipelines.
+/// More flag bits: commands over `maxmemory` are deferred; the log entry renews the key locks of pipelines.
 const DEFER_OVER_DATA_LIMIT: u8 = 16;
 const RENEWS_LOCKS: u8 = 32;
 
-/// How a command is handled that would grow the state beyond its entry's limit.
+/// The handling of a command that would grow the group's state beyond the memory limit in its log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnFull {
+pub enum OnMemoryFull {
     /// The command is deferred, and its client resends it.
     Defer,
-    /// The command is deferred, and the entry renews pipeline locks because the wait may take seconds. Since cluster
-    /// version 6.
+    /// Like `Defer`, and the log entry also renews pipelines' key locks, because the wait for memory may take seconds.
+    /// Since cluster version 6.
     DeferWithLocks,
     /// The command is rejected, because some member cannot reserve more memory.
     Reject,
 }
 
-/// The limit that `maxmemory` imposes on an entry. Since cluster version 6.
+/// The `maxmemory` limit on a group's data while one log entry is applied. Since cluster version 6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataLimit {
+pub struct MaxmemoryLimit {
     /// The limit in bytes on the keys that count towards `maxmemory`, plus the growth from one command.
     pub bytes_max: u64,
     /// Whether keys without a TTL count against the limit.
@@ -50,12 +51,12 @@ pub struct DataLimit {
 /// A log entry's limit on the growth of its group's state, parsed in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrowthLimitView<'a> {
-    /// The size to which the entry's commands may grow the state.
+    /// The size in bytes to which the log entry's commands may grow the group's state.
     pub bytes_max: u64,
     /// How a command that would exceed `bytes_max` is handled.
-    pub on_full: OnFull,
+    pub on_full: OnMemoryFull,
     /// The limit from `maxmemory`, if that is set.
-    pub maxmemory: Option<DataLimit>,
+    pub maxmemory: Option<MaxmemoryLimit>,
     reservations: &'a [u8],
 }
 
@@ -75,17 +76,17 @@ impl<'a> GrowthLimitView<'a> {
         if has(HAS_DATA_LIMIT) {
             let bytes_max;
             (bytes_max, reservations) = reservations.split_first_chunk()?;
-            maxmemory = Some(DataLimit {
+            maxmemory = Some(MaxmemoryLimit {
                 bytes_max: u64::from_le_bytes(*bytes_max),
-                counts_persistent: has(COUNTS_PERSISTENT),
-                counts_expiring: has(COUNTS_EXPIRING),
+                counts_persistent: has(COUNTS_PERSISTENT_KEYS),
+                counts_expiring: has(COUNTS_EXPIRING_KEYS),
                 is_hard: !has(DEFER_OVER_DATA_LIMIT),
             });
         }
-        let on_full = match (has(REJECTS_EXCESS), has(RENEWS_LOCKS)) {
-            (true, _) => OnFull::Reject,
-            (false, true) => OnFull::DeferWithLocks,
-            (false, false) => OnFull::Defer,
+        let on_full = match (has(REJECTS_OVER_LIMIT), has(RENEWS_LOCKS)) {
+            (true, _) => OnMemoryFull::Reject,
+            (false, true) => OnMemoryFull::DeferWithLocks,
+            (false, false) => OnMemoryFull::Defer,
         };
         Some(Self { bytes_max, on_full, maxmemory, reservations })
     }
@@ -106,8 +107,8 @@ impl<'a> GrowthLimitView<'a> {
 /// `members`: the nodes that have reserved the memory, each with its `--memory`.
 pub fn encode_allowance(
     bytes_max: u64,
-    on_full: OnFull,
-    data: Option<DataLimit>,
+    on_full: OnMemoryFull,
+    data: Option<MaxmemoryLimit>,
     members: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
@@ -116,14 +117,14 @@ pub fn encode_allowance(
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         let data_flags = data.map_or(0, |it| {
             HAS_DATA_LIMIT
-                | flag(COUNTS_PERSISTENT, it.counts_persistent)
-                | flag(COUNTS_EXPIRING, it.counts_expiring)
+                | flag(COUNTS_PERSISTENT_KEYS, it.counts_persistent)
+                | flag(COUNTS_EXPIRING_KEYS, it.counts_expiring)
                 | flag(DEFER_OVER_DATA_LIMIT, !it.is_hard)
         });
         let full_flags = match on_full {
-            OnFull::Defer => 0,
-            OnFull::DeferWithLocks => RENEWS_LOCKS,
-            OnFull::Reject => REJECTS_EXCESS,
+            OnMemoryFull::Defer => 0,
+            OnMemoryFull::DeferWithLocks => RENEWS_LOCKS,
+            OnMemoryFull::Reject => REJECTS_OVER_LIMIT,
         };
         out.extend_from_slice(&[full_flags | data_flags, 0, 0, 0]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
@@ -151,8 +152,12 @@ mod tests {
     use crate::frame::append_frame;
     use crate::tests::encode_aligned;
 
-    const SOFT_LIMIT: DataLimit =
-        DataLimit { bytes_max: 9, counts_persistent: true, counts_expiring: true, is_hard: false };
+    const SOFT_LIMIT: MaxmemoryLimit = MaxmemoryLimit {
+        bytes_max: 9,
+        counts_persistent: true,
+        counts_expiring: true,
+        is_hard: false,
+    };
 
     #[test]
     fn the_last_allowance_of_an_entry_counts_and_names_its_sponsors() {
@@ -160,14 +165,14 @@ mod tests {
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(GrowthLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_allowance(5, OnFull::Defer, None, empty(), &mut payload);
-        let data = Some(DataLimit { bytes_max: 7, counts_expiring: false, ..SOFT_LIMIT });
-        encode_allowance(u64::MAX, OnFull::Reject, data, members.into_iter(), &mut payload);
+        encode_allowance(5, OnMemoryFull::Defer, None, empty(), &mut payload);
+        let data = Some(MaxmemoryLimit { bytes_max: 7, counts_expiring: false, ..SOFT_LIMIT });
+        encode_allowance(u64::MAX, OnMemoryFull::Reject, data, members.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = GrowthLimitView::from_entry(&payload).expect("it has one");
         let fields = (read.bytes_max, read.on_full, read.maxmemory);
-        assert_eq!(fields, (u64::MAX, OnFull::Reject, data));
+        assert_eq!(fields, (u64::MAX, OnMemoryFull::Reject, data));
         for (node, memory) in members {
             let decoded = read.node_memory(node).expect("it is a sponsor");
             assert!((memory - memory / 256..=memory).contains(&decoded), "{decoded} for {memory}");
@@ -178,16 +183,19 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_schema() {
         let members = || once((NodeId(3), 3 << 29));
-        let frame =
-            encode_aligned(|out| encode_allowance(0x0102, OnFull::Reject, None, members(), out));
+        let frame = encode_aligned(|out| {
+            encode_allowance(0x0102, OnMemoryFull::Reject, None, members(), out);
+        });
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
-        let data = Some(DataLimit { is_hard: true, ..SOFT_LIMIT });
-        let frame = encode_aligned(|out| encode_allowance(1, OnFull::Defer, data, members(), out));
+        let data = Some(MaxmemoryLimit { is_hard: true, ..SOFT_LIMIT });
+        let frame =
+            encode_aligned(|out| encode_allowance(1, OnMemoryFull::Defer, data, members(), out));
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
         let data = Some(SOFT_LIMIT);
-        let frame =
-            encode_aligned(|out| encode_allowance(1, OnFull::DeferWithLocks, data, empty(), out));
+        let frame = encode_aligned(|out| {
+            encode_allowance(1, OnMemoryFull::DeferWithLocks, data, empty(), out);
+        });
         assert_eq!(frame[24], 62);
     }
 }

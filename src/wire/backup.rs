@@ -33,9 +33,9 @@ pub struct BackupRequest {
 /// An operation that a backup requests from a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupStep {
-    /// Take an in-memory snapshot, and describe it with a [`PinInfo`].
+    /// Take an in-memory snapshot, and describe it with a [`PinnedSnapshotInfo`].
     PinSnapshot {
-        /// How long the core must stop proposing; 0 leaves a running pause unchanged.
+        /// How long the core must stop proposing log entries for the backup; 0 leaves a running pause unchanged.
         proposal_pause: Micros,
     },
     /// Resume proposing after a `PinSnapshot`.
@@ -127,7 +127,7 @@ impl BackupStep {
 
 /// The description of a snapshot that a replica has pinned for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PinInfo {
+pub struct PinnedSnapshotInfo {
     /// The index of the last entry in the snapshot.
     pub index: Index,
     /// The epoch of the shard map that the group had reached.
@@ -142,7 +142,7 @@ pub struct PinInfo {
     pub frozen_slots: SlotOffsets,
 }
 
-impl PinInfo {
+impl PinnedSnapshotInfo {
     /// Encodes the metadata of the pinned snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = [self.index.0, self.epoch, self.content_hash].map(u64::to_le_bytes).concat();

@@ -16,7 +16,7 @@ pub use reply::{
 };
 pub use request::{
     FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_OVERTAKE, FLAG_ORDERED, Operation, OperationKind,
-    Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_route,
+    Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_id_and_group,
 };
 pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request,

@@ -140,7 +140,7 @@ impl<'a> Field<'a> {
         Self::Vector { count: bytes.len(), bytes }
     }
 
-    pub(super) const fn structs<const SIZE: usize>(structs: &'a [[u8; SIZE]]) -> Self {
+    pub(super) const fn from_structs<const SIZE: usize>(structs: &'a [[u8; SIZE]]) -> Self {
         Self::Vector { count: structs.len(), bytes: structs.as_flattened() }
     }
 
@@ -326,7 +326,7 @@ mod tests {
                     Field::Absent,
                     Field::U64(3),
                     Field::U32(group),
-                    Field::structs(&rows),
+                    Field::from_structs(&rows),
                     Field::bytes(&data),
                     Field::U8(atomic.into()),
                 ];

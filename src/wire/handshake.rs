@@ -136,11 +136,11 @@ pub struct Replaced {
 impl ClientHello {
     /// Appends the frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_with(None, out);
+        self.encode_with_credentials(None, out);
     }
 
     /// Appends the frame to `out`, with optional credentials.
-    pub fn encode_with(&self, credentials: Option<Credentials<'_>>, out: &mut Vec<u8>) {
+    pub fn encode_with_credentials(&self, credentials: Option<Credentials<'_>>, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let args = schema::ClientHelloArgs {
             user: credentials.map(|(user, _)| encoder.bytes(user)),
@@ -318,15 +318,15 @@ impl PeerHelloReply {
 impl Ping {
     /// Appends a `Ping` frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_as(FrameKind::Ping, out);
+        self.encode_with_kind(FrameKind::Ping, out);
     }
 
     /// Appends a `Pong` frame to `out`.
     pub fn encode_pong(&self, out: &mut Vec<u8>) {
-        self.encode_as(FrameKind::Pong, out);
+        self.encode_with_kind(FrameKind::Pong, out);
     }
 
-    fn encode_as(&self, kind: FrameKind, out: &mut Vec<u8>) {
+    fn encode_with_kind(&self, kind: FrameKind, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let body = encoder.body();
         let written =

@@ -10,7 +10,7 @@ pub use message::{InventoryReport, Message, parse_message};
 pub use order::{Order, SlotAssignment, parse_order};
 
 use sunstar_base::{GroupId, Index, SLOT_COUNT, Slot};
-use sunstar_placement::{HeldRange, State};
+use sunstar_placement::{HeldSlotRange, State};
 
 use super::WireError;
 use super::error::check_count;
@@ -35,7 +35,7 @@ struct Fields<'a> {
     version: u8,
     room: u64,
     groups: &'a [GroupId],
-    holdings: &'a [HeldRange],
+    holdings: &'a [HeldSlotRange],
     torn: &'a [SlotRun],
 }
 
@@ -47,7 +47,7 @@ impl Fields<'_> {
         let lost: Vec<_> = self.lost.iter().map(run).collect();
         let torn: Vec<_> = self.torn.iter().map(run).collect();
         let groups: Vec<_> = self.groups.iter().map(|group| group.0).collect();
-        let holdings: Vec<_> = self.holdings.iter().map(build_holding).collect();
+        let holdings: Vec<_> = self.holdings.iter().map(build_held_range).collect();
         let data = (!self.data.is_empty()).then(|| encoder.bytes(self.data));
         let body = encoder.body();
         let args = schema::StepArgs {
@@ -73,9 +73,11 @@ impl Fields<'_> {
     }
 }
 
-fn build_holding(&HeldRange { first, last, state, epoch }: &HeldRange) -> schema::Holding {
+fn build_held_range(
+    &HeldSlotRange { first, last, state, epoch }: &HeldSlotRange,
+) -> schema::Holding {
     let state = match state {
-        State::Copied => schema::Held::Copied,
+        State::StaleCopy => schema::Held::Copied,
         State::Frozen => schema::Held::Frozen,
         State::Leaving => schema::Held::Leaving,
         State::Served => schema::Held::Served,
@@ -83,7 +85,7 @@ fn build_holding(&HeldRange { first, last, state, epoch }: &HeldRange) -> schema
     schema::Holding::new(epoch, first, last, state)
 }
 
-fn parse_holdings(step: &schema::Step<'_>) -> Result<Vec<HeldRange>, WireError> {
+fn parse_held_ranges(step: &schema::Step<'_>) -> Result<Vec<HeldSlotRange>, WireError> {
     let mut free_from = 0;
     let holding = |holding: &schema::Holding| {
         let (first, last) = (holding.first(), holding.last());
@@ -92,7 +94,7 @@ fn parse_holdings(step: &schema::Step<'_>) -> Result<Vec<HeldRange>, WireError> 
         }
         free_from = last + 1;
         let state = match holding.held() {
-            schema::Held::Copied => State::Copied,
+            schema::Held::Copied => State::StaleCopy,
             schema::Held::Frozen => State::Frozen,
             schema::Held::Leaving => State::Leaving,
             schema::Held::Served => State::Served,
@@ -100,7 +102,7 @@ fn parse_holdings(step: &schema::Step<'_>) -> Result<Vec<HeldRange>, WireError> 
                 return Err(WireError::UnknownValue { what: "the state of a slot", number });
             }
         };
-        Ok(HeldRange { first, last, state, epoch: holding.epoch() })
+        Ok(HeldSlotRange { first, last, state, epoch: holding.epoch() })
     };
     step.holdings().into_iter().flatten().map(holding).collect()
 }
@@ -194,8 +196,8 @@ mod tests {
             assert_eq!(parse_order(&frame), Ok(Some(order)));
         }
         let group = GroupId(5);
-        let holding = |(state, first)| HeldRange { first, last: first + 1, state, epoch: 4 };
-        let states = [State::Copied, State::Frozen, State::Leaving, State::Served];
+        let holding = |(state, first)| HeldSlotRange { first, last: first + 1, state, epoch: 4 };
+        let states = [State::StaleCopy, State::Frozen, State::Leaving, State::Served];
         let ranges = states.into_iter().zip([0, 2, 7, 9]).map(holding).collect();
         let messages = [
             Message::Census { round: 5 },
@@ -207,7 +209,7 @@ mod tests {
                 round: 5,
                 halt_index: name,
                 lost_groups: vec![GroupId(2)],
-                inventory: sunstar_placement::SlotInventory { is_recovered: true, ranges },
+                inventory: sunstar_placement::SlotInventory { is_force_recovered: true, ranges },
                 txn_records: b"traces".to_vec(),
             }),
             Message::TransitionWanted { group, epoch: 3 },

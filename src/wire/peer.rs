@@ -9,8 +9,8 @@ mod memory;
 mod packed;
 
 pub use batch_builder::{AppendHead, PeerBatchBuilder};
-pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
-pub use memory::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
+pub use batch_view::{PeerBatchView, PeerMessageIter, parse_peer_batch};
+pub use memory::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 pub use packed::Entries;
 
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
@@ -188,7 +188,7 @@ pub enum PeerBody<'a> {
         request: u64,
         /// Whether the sender is sure that data loss has not rolled back its term.
         certain: bool,
-        /// Whether the sender has no record of ever being in a term.
+        /// Whether the sender has no stored Raft term, as with a blank disk.
         blank: bool,
         /// The term and index of the sender's last entry, if it is the leader.
         last: Option<(Term, Index)>,
@@ -223,7 +223,7 @@ pub enum PeerBody<'a> {
         committed: (Term, Index),
         /// The group's leader.
         leader: NodeId,
-        /// The configuration, encoded.
+        /// The group's Raft membership configuration, encoded.
         configuration: &'a [u8],
     },
     /// An administrator's request to the leader of the group.
@@ -287,7 +287,7 @@ pub enum HashMessage {
         /// The hash of the replica's state at `index`.
         hash: u64,
     },
-    /// The response of a replica whose state is known to be wrong.
+    /// The response of a replica whose state machine is known to have diverged.
     Quarantined {
         /// The log index at which the states are compared.
         index: Index,
@@ -319,7 +319,7 @@ pub struct UsersMessage<'a> {
     pub applied: u64,
     /// The version of the ACL user table on the sender's disk.
     pub stored: u64,
-    /// Whether the receiver must respond, including its table if that is newer.
+    /// Whether the receiver must respond, including its table of ACL users if that is newer.
     pub asks: bool,
     /// The encoded table of version `held`, or empty.
     pub table: &'a [u8],
@@ -328,9 +328,9 @@ pub struct UsersMessage<'a> {
 /// The cluster versions that one core reports to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerVersions {
-    /// The newest version that the sender's release supports, or its configured maximum.
+    /// The newest cluster version that the sender's release supports, or its configured maximum.
     pub newest: ClusterVersion,
-    /// The highest version that the sender knows to be in force.
+    /// The highest cluster version that the sender knows to be in force.
     pub in_force: ClusterVersion,
 }
 

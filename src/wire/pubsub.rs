@@ -36,16 +36,16 @@ impl Kind {
 
 /// A timestamped value of `notify-keyspace-events`. Of two values, the one that was set later wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Notifications {
+pub struct KeyspaceEventsConfig {
     /// When the value was set, in microseconds since 1970; zero if never.
     pub set_at: u64,
     /// The enabled event classes, as a bit set indexed by the ASCII codes of their letters.
     pub classes: u128,
-    /// Events go to all nodes, not only to the one that leads their group.
+    /// Whether keyspace notifications go to all nodes, not only to the leader of the key's group.
     pub to_all_nodes: bool,
 }
 
-impl Notifications {
+impl KeyspaceEventsConfig {
     /// Reads `notify-keyspace-events` from the cluster's stored settings, if set. It overrides every unstored value.
     pub fn from_settings(version: u64, settings: &ClusterSettings) -> Option<Self> {
         let letters = settings.get(KEYSPACE_EVENTS)?.bytes().filter(u8::is_ascii);
@@ -100,7 +100,7 @@ pub enum Request<'a> {
     /// List the names that have subscribers and match this pattern.
     ListChannels(Kind, &'a [u8]),
     /// Adopt this value of `notify-keyspace-events`.
-    Configure(Notifications),
+    Configure(KeyspaceEventsConfig),
     /// Reports that requests were dropped. Holds the age of the last dropped request.
     MessagesLost(Micros),
     /// Announce a long message of the given length for this channel. Its chunks follow only if the response counts a
@@ -206,7 +206,7 @@ impl Batch {
             Request::Publish(kind, channel, message) => named(0, kind, &[channel, message]),
             Request::CountSubscribers(kind, channel) => named(1, kind, &[channel]),
             Request::ListChannels(kind, pattern) => named(2, kind, &[pattern]),
-            Request::Configure(Notifications { set_at, classes, to_all_nodes }) => {
+            Request::Configure(KeyspaceEventsConfig { set_at, classes, to_all_nodes }) => {
                 out.extend([3, to_all_nodes.into()]);
                 out.extend(set_at.to_le_bytes());
                 out.extend(classes.to_le_bytes());
@@ -337,7 +337,9 @@ impl Packet {
         match self {
             Self::Batch(_, batch) => out.extend_from_slice(&batch.bytes),
             Self::Ack(_, answers) => {
-                answers.iter().for_each(|it| it.write(&mut remaining, &mut out))
+                for answer in answers {
+                    answer.write(&mut remaining, &mut out);
+                }
             }
         }
         out
@@ -372,7 +374,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
         0 => Request::Publish(kind(fields.u8()?)?, fields.blob()?, fields.blob()?),
         1 => Request::CountSubscribers(kind(fields.u8()?)?, fields.blob()?),
         2 => Request::ListChannels(kind(fields.u8()?)?, fields.blob()?),
-        3 => Request::Configure(Notifications {
+        3 => Request::Configure(KeyspaceEventsConfig {
             to_all_nodes: fields.u8()? != 0,
             set_at: fields.u64()?,
             classes: u128::from(fields.u64()?) | u128::from(fields.u64()?) << 64,
@@ -412,7 +414,7 @@ mod tests {
             Request::Publish(Kind::Shard, b"", b"message"),
             Request::CountSubscribers(Kind::Channel, b"news"),
             Request::ListChannels(Kind::Pattern, b"*"),
-            Request::Configure(Notifications { set_at: 3, classes, to_all_nodes: true }),
+            Request::Configure(KeyspaceEventsConfig { set_at: 3, classes, to_all_nodes: true }),
             Request::MessagesLost(Micros(4)),
             Request::Begin(BATCH_ID, Kind::Channel, b"news", 5 << 20),
             Request::Chunk(BATCH_ID, 1 << 20, b"bytes"),

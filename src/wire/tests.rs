@@ -1,13 +1,13 @@
 //! Runs valid and corrupted frames of every kind through every parser.
 
-use crate::peer::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
+use crate::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
     SessionId, Slot, Term, Time,
 };
 
-use super::allowance::{GrowthLimitView, OnFull, encode_allowance};
+use super::allowance::{GrowthLimitView, OnMemoryFull, encode_allowance};
 use super::backup::{BackupRequest, BackupStep, FetchRequest};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
@@ -70,8 +70,14 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let reserve =
-        Reserve { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..Reserve::default() };
+    let reserve = ReserveRequest {
+        number: 1,
+        size: 2,
+        least: 3,
+        needed: 4,
+        desired: 5,
+        ..ReserveRequest::default()
+    };
     let ranks = &[8; 16];
     let report =
         MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
@@ -80,8 +86,8 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
         PeerBody::Room(MemoryMessage::Ask(reserve)),
-        PeerBody::Room(MemoryMessage::Ask(Reserve { fence: Some(last_index), ..reserve })),
-        PeerBody::Room(MemoryMessage::Ask(Reserve { no_eviction: true, ..reserve })),
+        PeerBody::Room(MemoryMessage::Ask(ReserveRequest { fence: Some(last_index), ..reserve })),
+        PeerBody::Room(MemoryMessage::Ask(ReserveRequest { no_eviction: true, ..reserve })),
         PeerBody::Room(offer(ReservationStatus::Enough)),
         PeerBody::Room(offer(ReservationStatus::Pending)),
         PeerBody::Room(offer(ReservationStatus::Exhausted)),
@@ -291,7 +297,7 @@ fn sample_frames() -> Vec<AlignedBuf> {
     }));
     // List no memory reservations: they fill the rest of the body, so a truncated list would go undetected.
     frames.push(encode_aligned(|out| {
-        encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out);
+        encode_allowance(9, OnMemoryFull::Reject, None, std::iter::empty(), out);
     }));
     frames
 }
@@ -304,7 +310,7 @@ fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
         | FrameKind::OpenSession
         | FrameKind::CloseSession
         | FrameKind::MapRequest => {
-            let routed = client::peek_route(frame);
+            let routed = client::peek_id_and_group(frame);
             let request = client::parse_request(frame)?;
             assert!(routed.is_ok(), "what can be parsed can be routed");
             match request {

@@ -222,13 +222,13 @@ fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
     cluster.node(0).kill();
     let before = newest(&cluster.ctl().done(&["backups"]));
     await_ctl(&cluster, "backups", "another node goes on", |it| newest(it) > before);
-    let last = newest(&cluster.ctl().done(&["backups", "unschedule"])).unwrap();
-    let files = fs::read_dir(&last).into_iter().flatten().flat_map(|file| file?.metadata());
+    let latest = newest(&cluster.ctl().done(&["backups", "unschedule"])).unwrap();
+    let files = fs::read_dir(&latest).into_iter().flatten().flat_map(|file| file?.metadata());
     assert!(files.map(|it| it.len()).sum::<u64>() < 2_000 * 500 / 4);
     assert!(cluster.all()[1].get("/metrics").1.contains("\nsunstar_backup_age_seconds "));
 
     let (target, doors) = start(ONE, true);
-    let restored = target.ctl().done(&["restore", &last]);
+    let restored = target.ctl().done(&["restore", &latest]);
     assert_eq!([&restored["keys"], &restored["users"], &restored["settings"]], [2_000, 1, 1]);
     let commands = ["CONFIG GET maxmemory-samples", "AUTH app secret", "GET key:none", "GET other"];
     let replies = Connection::connect(doors[0]).ask_all(&commands).unwrap();

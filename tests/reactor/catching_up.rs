@@ -33,7 +33,7 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
 #[test]
 fn a_replica_that_applies_its_log_is_given_neither_the_leadership_nor_reads() {
     let (mut door, group) = (Door::new(3, true), GroupId(3));
-    door.cluster.set_limits(Limits { slice_work: 2_000, ..Limits::STANDARD });
+    door.cluster.set_limits(Limits { time_slice_work: 2_000, ..Limits::STANDARD });
     let node = door.cluster.map().group(group).expect("there are three").preferred_leader;
     let (client, key) = (door.connect(1), key_of(&door.cluster, group, "k"));
     let script =

@@ -12,7 +12,7 @@ use sunstar::base::{
 };
 use sunstar::client::core::Action;
 use sunstar::reactor::{GroupStatus, Input};
-use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Settings, View};
+use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Settings, TopologyView};
 use sunstar::wire::client::parse_reply;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, trusted_frames};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -122,8 +122,8 @@ impl Door {
             secure_random: |bytes| bytes.fill(0),
         };
         let mut gateway = Gateway::new(settings.clone(), view(&cluster));
-        gateway.set_version(newest);
-        gateway.enable_barriers();
+        gateway.set_cluster_version(newest);
+        gateway.enable_tracking_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         let (others, homes, links, links_made, stalled, delay_max) = Default::default();
         let (sent, frames, stuck, closed, is_atomic, resolves, lost, deaf_after, is_deaf) =
@@ -164,7 +164,7 @@ impl Door {
 
     fn committing(self) -> Self {
         let mut door = Self { is_atomic: true, resolves: true, ..self };
-        door.gateway.commit_cross_group();
+        door.gateway.enable_cross_group_txns();
         door
     }
 
@@ -174,7 +174,7 @@ impl Door {
         view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
         for node in self.gateways() {
             let map = self.cluster.map_of(node).into();
-            self.at(node).update_view(View { node, map, ..view.clone() });
+            self.at(node).update_view(TopologyView { node, map, ..view.clone() });
         }
     }
 
@@ -299,10 +299,10 @@ impl Door {
         self.keepers.remove(&FIRST);
         self.settings.started_at = self.cluster.now;
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
-        self.gateway.set_version(self.cluster.reactor(NodeId(1)).cluster_version());
-        self.gateway.enable_barriers();
+        self.gateway.set_cluster_version(self.cluster.reactor(NodeId(1)).cluster_version());
+        self.gateway.enable_tracking_barriers();
         if self.is_atomic {
-            self.gateway.commit_cross_group();
+            self.gateway.enable_cross_group_txns();
         }
         self.pass(20);
         self.cluster.replies.clear();
@@ -350,7 +350,7 @@ impl Door {
         }
         if let Some(bytes) = self.cluster.replies.remove(&ConnectionId(BARRIERS + at.0)) {
             for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
-                gateway.on_barrier_reply(&parse_reply(&frame).expect("a reply").head);
+                gateway.on_tracking_read_reply(&parse_reply(&frame).expect("a reply").head);
             }
         }
         gateway.on_keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
@@ -420,7 +420,7 @@ impl Door {
             }
         }
         self.at(at).check_invariants();
-        while let Some(frame) = self.at(at).take_barrier_read() {
+        while let Some(frame) = self.at(at).take_tracking_read() {
             if !contains(&frame, self.lost) {
                 self.cluster.send(at, ConnectionId(BARRIERS + at.0), frame.to_vec());
             }
@@ -462,7 +462,7 @@ fn contains(bytes: &[u8], part: Option<&[u8]>) -> bool {
     part.is_some_and(|part| bytes.windows(part.len()).any(|window| window == part))
 }
 
-fn view(cluster: &Cluster) -> View {
+fn view(cluster: &Cluster) -> TopologyView {
     let map = cluster.map().clone();
     let leader = |group: GroupId| Some((group, cluster.leader(group)?));
     let node = |id: NodeId| {
@@ -470,7 +470,7 @@ fn view(cluster: &Cluster) -> View {
         let plain_address = resp_address.clone();
         (id, NodeView { resp_address, plain_address, is_up: true, ..NodeView::default() })
     };
-    View {
+    TopologyView {
         cluster: ClusterId(7),
         node: map.nodes[0].id,
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),

@@ -96,8 +96,8 @@ fn a_follower_that_applies_slowly_holds_a_bounded_log() {
         let mut client = Client::open(&mut cluster, 1, G1);
         client.put(&mut cluster, "k", &VALUE);
         // One script takes the slow node hundreds of turns, and the others a few.
-        let limits = Limits { slice_work: 1_000, ..Limits::STANDARD };
-        cluster.reactor_mut(slow).set_limits(limits);
+        let limits = Limits { time_slice_work: 1_000, ..Limits::STANDARD };
+        cluster.reactor_mut(slow).set_execution_limits(limits);
         let (mut door, caller) = Door::before(cluster, true, ClusterVersion::NEWEST).with_client();
         let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 n"#;
         assert_eq!(door.say_within(caller, script, 100), ":1");

@@ -7,7 +7,7 @@ use super::front_door::Door;
 use super::redis_databases::{play, with_keys};
 
 /// A script that loops takes two hundred slices.
-const LIMITS: Limits = Limits { work_max: 4_000_000, slice_work: 20_000, ..Limits::STANDARD };
+const LIMITS: Limits = Limits { work_max: 4_000_000, time_slice_work: 20_000, ..Limits::STANDARD };
 
 fn door() -> Door {
     let mut door = Door::new(3, true);
@@ -47,7 +47,7 @@ fn another_group_answers_while_a_call_runs() {
 #[test]
 fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
     let mut door = door();
-    door.cluster.set_limits(Limits { slice_work: 2_000, ..LIMITS });
+    door.cluster.set_limits(Limits { time_slice_work: 2_000, ..LIMITS });
     let (heavy, writer, reader) = (door.connect(1), door.connect(2), door.connect(3));
     let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 $a"#;
     for _ in 0..9 {

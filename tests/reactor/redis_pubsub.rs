@@ -109,7 +109,7 @@ fn a_long_message_needs_version_4_and_long_names_are_refused() {
     ] {
         let mut door = Door::of_version(3, true, version);
         // As just after a start, when it goes by what the nodes' programs know.
-        door.gateway.set_version(ClusterVersion::FOURTH);
+        door.gateway.set_cluster_version(ClusterVersion::FOURTH);
         door.connect(WRITER.0);
         door.ask_with(WRITER, &command);
         let reply = door.say(WRITER, "PUBLISH a b");

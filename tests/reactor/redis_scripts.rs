@@ -216,7 +216,7 @@ fn a_source_outlives_a_leader_and_follows_a_slot() {
 fn a_call_by_name_waits_until_its_group_knows_names() {
     let mut door = Door::of_version(3, true, ClusterVersion::THIRD);
     let push = load(&mut door, PUSH);
-    door.gateway.set_version(ClusterVersion::FOURTH);
+    door.gateway.set_cluster_version(ClusterVersion::FOURTH);
     let client = door.connect(1);
     assert_eq!(door.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
     door.cluster.hold_version(ClusterVersion::FOURTH);

@@ -97,7 +97,7 @@ impl Storm {
         let mut cluster = Cluster::with_leases(NODES, GROUPS, SEGMENT_BYTES, seed, lease);
         // With tiny slices even plain writes are suspended, at every point of the storm.
         if seed % 3 == 1 {
-            cluster.set_limits(sunstar::kv::Limits { slice_work: 150, ..Default::default() });
+            cluster.set_limits(sunstar::kv::Limits { time_slice_work: 150, ..Default::default() });
         }
         cluster.live_segments_max = 3;
         // So few that most followers that were away need what left memory.

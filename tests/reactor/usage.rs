@@ -11,7 +11,7 @@ use super::redis_databases::with_keys;
 #[test]
 fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
     let mut door = Door::new(3, true);
-    door.cluster.set_limits(Limits { slice_work: 20_000, ..Limits::STANDARD });
+    door.cluster.set_limits(Limits { time_slice_work: 20_000, ..Limits::STANDARD });
     let client = door.connect(1);
     assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
     let leader = door.cluster.leader(G1).expect("it has answered");

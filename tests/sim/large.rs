@@ -1,10 +1,14 @@
 //! Clusters in which most pairs of nodes share nothing.
 
-use sunstar::sim::{NodeCosts, Spec, measure_costs};
+use sunstar::sim::{ClusterSpec, NodeCosts, measure_costs};
 
 fn ordinary_node(nodes: u16, full_mesh_nodes_max: usize) -> NodeCosts {
     let cores = vec![2; nodes.into()];
-    measure_costs(1, Spec { cores, full_mesh_nodes_max, ..Spec::small(1, nodes.into()) }, &|| 0)[0]
+    measure_costs(
+        1,
+        ClusterSpec { cores, full_mesh_nodes_max, ..ClusterSpec::small(1, nodes.into()) },
+        &|| 0,
+    )[0]
 }
 
 #[test]

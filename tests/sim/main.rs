@@ -13,7 +13,7 @@ use sunstar::base::{ConnectionId, Micros, NodeId, Time};
 use sunstar::client::core::{Action, Core};
 use sunstar::client::{Command, Options, Outcome};
 use sunstar::raft::Lease;
-use sunstar::sim::{ClientEvent, Fault, FaultCounts, Spec, World};
+use sunstar::sim::{ClientEvent, ClusterSpec, Fault, FaultCounts, World};
 use sunstar_testbed::extent;
 
 /// A world with one client in it that does one thing after the other.
@@ -28,7 +28,7 @@ struct Trial {
 }
 
 impl Trial {
-    fn new(seed: u64, shape: Spec) -> Self {
+    fn new(seed: u64, shape: ClusterSpec) -> Self {
         let core = Core::new(&shape.addresses(), Options { seed, ..Options::default() });
         let world = World::new(seed, shape);
         Self { world, core, tickets: 0, outstanding: BTreeSet::new(), applied: BTreeMap::new() }
@@ -117,7 +117,7 @@ impl Trial {
 #[test]
 fn a_cluster_starts_and_serves() {
     for (nodes, cores, groups) in [(3, 1, 2), (3, 3, 4), (5, 2, 3), (1, 1, 1)] {
-        let mut shape = Spec::small(nodes, groups);
+        let mut shape = ClusterSpec::small(nodes, groups);
         shape.cores = vec![cores; nodes];
         let mut trial = Trial::new(7, shape);
         for i in 0..20 {
@@ -133,7 +133,7 @@ fn a_cluster_starts_and_serves() {
 #[test]
 fn a_run_is_the_same_every_time() {
     let hash = |seed| {
-        let mut trial = Trial::new(seed, Spec::small(3, 2));
+        let mut trial = Trial::new(seed, ClusterSpec::small(3, 2));
         (0..10).for_each(|_| trial.append("key"));
         trial.world.trace_hash()
     };
@@ -143,7 +143,7 @@ fn a_run_is_the_same_every_time() {
 
 #[test]
 fn hours_of_silence_cost_little() {
-    let mut trial = Trial::new(7, Spec::small(3, 2));
+    let mut trial = Trial::new(7, ClusterSpec::small(3, 2));
     trial.append("key");
     assert!(!trial.run_until(Micros::from_secs(600), |_| false));
     assert_eq!(trial.get("key"), b"x");
@@ -166,7 +166,7 @@ fn nodes() -> impl Iterator<Item = NodeId> {
 
 #[test]
 fn processes_die_and_everything_acknowledged_is_there() {
-    let mut trial = Trial::new(5, Spec::small(3, 2));
+    let mut trial = Trial::new(5, ClusterSpec::small(3, 2));
     for round in 0..12 {
         trial.append("key");
         let node = NodeId(round % 3 + 1);
@@ -177,14 +177,14 @@ fn processes_die_and_everything_acknowledged_is_there() {
     nodes().for_each(|node| trial.world.kill(node));
     trial.world.heal();
     assert_eq!(trial.get("key").len(), 24);
-    assert!(trial.run_until(Micros::from_secs(10), |trial| trial.world.is_steady()));
+    assert!(trial.run_until(Micros::from_secs(10), |trial| trial.world.has_converged()));
     assert_eq!(trial.world.fault_totals().get(Fault::Crash), 14, "the last one was still down");
 }
 
 #[test]
 fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
     for way in 0..3 {
-        let mut trial = Trial::new(5, Spec::small(3, 1));
+        let mut trial = Trial::new(5, ClusterSpec::small(3, 1));
         trial.append("key");
         for other in nodes().skip(1) {
             if way != 1 {
@@ -195,9 +195,9 @@ fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
             }
         }
         (0..5).for_each(|_| trial.append("key"));
-        assert!(!trial.world.is_steady(), "way {way}: the one cut off does not have it all");
+        assert!(!trial.world.has_converged(), "way {way}: the one cut off does not have it all");
         trial.world.heal();
-        let steady = trial.run_until(Micros::from_secs(10), |trial| trial.world.is_steady());
+        let steady = trial.run_until(Micros::from_secs(10), |trial| trial.world.has_converged());
         assert!(steady, "way {way}");
         assert_eq!(trial.get("key").len(), 6);
     }
@@ -205,7 +205,7 @@ fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
 
 #[test]
 fn connections_that_break_are_made_again() {
-    let mut trial = Trial::new(5, Spec::small(3, 2));
+    let mut trial = Trial::new(5, ClusterSpec::small(3, 2));
     for round in 0..20 {
         trial.append("key");
         let (one, other) = (NodeId(round % 3 + 1), NodeId((round + 1) % 3 + 1));
@@ -218,9 +218,10 @@ fn connections_that_break_are_made_again() {
 /// A storm of all that a seed chooses, or of one kind, then calm. Returns faults and the hash.
 fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let mut shape = Spec::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
+    let mut shape =
+        ClusterSpec::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
     shape.cores.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
-    shape.lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
+    shape.read_lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
     shape.lossy_links = seed % 4 == 1;
     let mut trial = Trial::new(seed, shape);
     if std::env::var("SUNSTAR_SIM_TRACE").is_ok() {
@@ -246,7 +247,7 @@ fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     let place = format!("seed {seed}, {only:?}");
     assert!(trial.run_until(Micros::from_secs(30), |it| it.outstanding.is_empty()), "{place}");
     let acknowledged = trial.applied.keys().filter(|ticket| !fillers.contains(ticket)).count();
-    let steady = trial.run_until(Micros::from_secs(30), |it| it.world.is_steady());
+    let steady = trial.run_until(Micros::from_secs(30), |it| it.world.has_converged());
     assert!(steady, "{place}: {}", trial.world.describe_replicas());
     let held: usize = (0..7).map(|key| trial.get(&format!("key{key}")).len()).sum();
     assert!((acknowledged..=begun).contains(&held), "{place}: {acknowledged}, {held}, {begun}");

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use sunstar::sim::{Limits, Report, RunMonitor, has_gateways, run};
+use sunstar::sim::{Report, RunMonitor, RunOptions, has_gateways, run};
 use sunstar_testbed::extent;
 
 fn run_once(seed: u64) -> Report {
-    run(seed, &Limits::default(), &mut RunMonitor { trace: false, on_update: &mut |_| {} })
+    run(seed, &RunOptions::default(), &mut RunMonitor { trace: false, on_update: &mut |_| {} })
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn service_goes_on_while_a_fault_lasts() {
         (Loss, "group-lost"),
     ];
     for (kind, fault) in kinds.into_iter().step_by(extent(6, 1)) {
-        let limits = Limits { siege: Some(kind), ..Limits::default() };
+        let limits = RunOptions { siege: Some(kind), ..RunOptions::default() };
         let report = run(1, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
         assert_eq!(report.failure, None, "{kind:?}");
         assert!(report.faults.contains_key(fault) && report.slots_moved > 10, "{report:?}");
@@ -67,7 +67,7 @@ fn service_goes_on_while_a_fault_lasts() {
 
 #[test]
 fn the_shard_map_changes_under_faults_and_every_slot_gets_where_it_belongs() {
-    let limits = Limits { map_changes: Some(40), ..Limits::default() };
+    let limits = RunOptions { map_changes: Some(40), ..RunOptions::default() };
     let mut happened = BTreeMap::new();
     let times = extent(1, 3);
     let wanted = ["move", "join", "leave", "add-node", "drain", "crash", "partition", "transfer"];

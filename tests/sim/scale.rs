@@ -1,13 +1,13 @@
 //! Counts what moves, repairs and restarts cost on links, disks and cores that have a speed.
 
 use sunstar::base::{Micros, NodeId};
-use sunstar::sim::{PhaseCosts, ScaleRun, Spec};
+use sunstar::sim::{ClusterSpec, PhaseCosts, ScaleRun};
 
 const VALUE_BYTES: usize = 1_000;
 
 /// A cluster spreads its keys, rests, loses a node, gains one and restarts.
 fn life(nodes: u16, cores: u16, keys: u64) -> [(&'static str, PhaseCosts); 5] {
-    let mut scale = ScaleRun::new(1, Spec::cloud(nodes, cores), keys, VALUE_BYTES);
+    let mut scale = ScaleRun::new(1, ClusterSpec::production_like(nodes, cores), keys, VALUE_BYTES);
     let shown = |phase, costs| {
         println!("{nodes} nodes with {cores} cores, {phase}: {costs:?}");
         (phase, costs)
@@ -32,7 +32,10 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
     };
     let [small, large] = [few, many].map(|(nodes, cores)| life(nodes, cores, keys));
     for ((phase, small), (_, large)) in small.into_iter().zip(large) {
-        assert!(large.messages <= 12 * small.messages, "{phase}: {small:?}, {large:?}");
+        assert!(
+            large.peak_node_messages <= 12 * small.peak_node_messages,
+            "{phase}: {small:?}, {large:?}"
+        );
         assert!(large.sockets <= 12 * small.sockets, "{phase}: {small:?}, {large:?}");
     }
     for (_, spread) in [small[0], large[0]] {
@@ -45,13 +48,13 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
 
 #[test]
 fn a_follower_of_a_nearly_full_node_needs_one_snapshot() {
-    let shape = Spec {
+    let shape = ClusterSpec {
         groups: 1,
-        gathers_slots: false,
+        concentrates_slots: false,
         memory_max: 32 << 20,
         segment_bytes: 2 << 20,
         live_segments_max: 2,
-        ..Spec::cloud(3, 1)
+        ..ClusterSpec::production_like(3, 1)
     };
     let mut scale = ScaleRun::new(1, shape, 1_550, 16_000);
     let costs = scale.catch_up_node(NodeId(3), 8);

@@ -1,11 +1,12 @@
 //! A new cluster gathers its slots and spreads them under load, while pipelines are checked for their order.
 
 use sunstar::base::Micros;
-use sunstar::sim::{Limits, RunMonitor, run};
+use sunstar::sim::{RunMonitor, RunOptions, run};
 
 #[test]
 fn pipelines_keep_their_order_and_meet_no_error_through_the_first_spreading() {
-    let limits = Limits { spreading: true, faults_until: Some(Micros(0)), ..Limits::default() };
+    let limits =
+        RunOptions { spreading: true, faults_until: Some(Micros(0)), ..RunOptions::default() };
     let report = run(0, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
     assert_eq!(report.failure, None);
     let count = |event| report.redis.get(event).copied().unwrap_or(0);

@@ -1,7 +1,7 @@
 //! A cluster spreads over zones, replaces nodes and evens out bytes by itself, while faults go on and histories are checked.
 
 use sunstar::base::Micros;
-use sunstar::sim::{Limits, RunMonitor, run};
+use sunstar::sim::{RunMonitor, RunOptions, run};
 
 #[test]
 fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
@@ -9,7 +9,7 @@ fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
     let without = by_hand.into_iter().chain(["disk-lost"]).map(str::to_owned).collect();
     // Bytes are evened out only in a calm.
     let faults_until = Some(Micros::from_secs(35));
-    let limits = Limits { supervised: true, without, faults_until, ..Limits::default() };
+    let limits = RunOptions { supervised: true, without, faults_until, ..RunOptions::default() };
     let report = run(0, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
     assert_eq!(report.failure, None);
     let has = |event| report.redis.contains_key(event);
@@ -21,10 +21,10 @@ fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
 #[test]
 fn every_group_gets_its_voters_back_when_disks_are_lost_or_return() {
     let by_hand = ["join", "leave", "move", "add-node", "drain", "reconfigure"];
-    let limits = Limits {
+    let limits = RunOptions {
         supervised: true,
         without: by_hand.map(str::to_owned).into(),
-        ..Limits::default()
+        ..RunOptions::default()
     };
     let mut missing = vec!["node let in", "volume returned after a group put it out"];
     let found = (0..20).any(|seed| {

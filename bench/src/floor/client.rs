@@ -103,21 +103,21 @@ impl Client {
     fn send(&mut self, connection: usize, due: u64) {
         let mut request = [0; REQUEST];
         request[..WORD].copy_from_slice(&due.to_le_bytes());
-        self.mailboxes[connection].outbox.extend_from_slice(&request);
+        self.mailboxes[connection].unsent.extend_from_slice(&request);
         self.in_flight[connection] += 1;
     }
 
     fn take_replies(&mut self, now: u64, latencies: &mut Histogram<u64>) {
-        for (SocketBuffers { inbox, .. }, in_flight) in
+        for (SocketBuffers { received, .. }, in_flight) in
             self.mailboxes.iter_mut().zip(&mut self.in_flight)
         {
-            for reply in inbox.as_chunks::<REQUEST>().0 {
+            for reply in received.as_chunks::<REQUEST>().0 {
                 let (&due, rest) = reply.split_first_chunk().expect("longer than a word");
                 assert_eq!(rest, [0; REQUEST - WORD], "a reply repeats its request");
                 latencies.record(now - u64::from_le_bytes(due)).expect("the histogram grows");
                 *in_flight -= 1;
             }
-            inbox.drain(..inbox.len() / REQUEST * REQUEST);
+            received.drain(..received.len() / REQUEST * REQUEST);
         }
     }
 }

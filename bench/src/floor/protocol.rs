@@ -94,11 +94,11 @@ impl Leader {
 
     fn take_requests(&mut self, clients: &mut [SocketBuffers]) {
         let Batch { record, owners } = &mut self.open;
-        for (client, SocketBuffers { inbox, .. }) in clients.iter_mut().enumerate() {
-            let bytes = inbox.len().min(RECORD_MAX - record.len()) / REQUEST * REQUEST;
+        for (client, SocketBuffers { received, .. }) in clients.iter_mut().enumerate() {
+            let bytes = received.len().min(RECORD_MAX - record.len()) / REQUEST * REQUEST;
             if bytes > 0 {
-                record.extend_from_slice(&inbox[..bytes]);
-                inbox.drain(..bytes);
+                record.extend_from_slice(&received[..bytes]);
+                received.drain(..bytes);
                 owners.push((client, bytes));
                 self.awaited[client] = false;
             }
@@ -106,12 +106,12 @@ impl Leader {
     }
 
     fn take_acknowledgements(&mut self, followers: &mut [SocketBuffers]) {
-        for (SocketBuffers { inbox, .. }, acknowledged) in
+        for (SocketBuffers { received, .. }, acknowledged) in
             followers.iter_mut().zip(&mut self.acknowledged)
         {
-            if let Some(&newest) = inbox.as_chunks().0.last() {
+            if let Some(&newest) = received.as_chunks().0.last() {
                 *acknowledged = usize::from_le_bytes(newest);
-                inbox.drain(..inbox.len() / WORD * WORD);
+                received.drain(..received.len() / WORD * WORD);
             }
         }
     }
@@ -120,7 +120,7 @@ impl Leader {
         let Batch { record, owners } = &mut self.in_flight;
         let mut start = WORD;
         for (client, bytes) in owners.drain(..) {
-            clients[client].outbox.extend_from_slice(&record[start..start + bytes]);
+            clients[client].unsent.extend_from_slice(&record[start..start + bytes]);
             self.awaited[client] = true;
             start += bytes;
         }
@@ -136,7 +136,7 @@ impl Leader {
         let length = record.len() - WORD;
         record[..WORD].copy_from_slice(&length.to_le_bytes());
         for follower in followers {
-            follower.outbox.extend_from_slice(record);
+            follower.unsent.extend_from_slice(record);
         }
         record
     }
@@ -156,12 +156,12 @@ impl Follower {
     pub(super) fn step(&mut self, leader: &mut SocketBuffers, log: RingCounters) -> Next<'_> {
         let completed = self.writes.len() - (log.writes_started - log.writes_durable);
         if let Some(durable) = self.writes.drain(..completed).next_back() {
-            leader.outbox.extend_from_slice(&durable.to_le_bytes());
+            leader.unsent.extend_from_slice(&durable.to_le_bytes());
         }
         if !log.can_write() {
             return Next::Wait;
         }
-        let arrived = &leader.inbox[..leader.inbox.len().min(RECORD_MAX)];
+        let arrived = &leader.received[..leader.received.len().min(RECORD_MAX)];
         let mut rest = arrived;
         while let Some((&length, body)) = rest.split_first_chunk()
             && let Some(after) = body.get(usize::from_le_bytes(length)..)
@@ -175,8 +175,8 @@ impl Follower {
         }
         // Taking the whole inbox and returning the remainder avoids a copy of the batches.
         self.record.clear();
-        std::mem::swap(&mut self.record, &mut leader.inbox);
-        leader.inbox.extend(self.record.drain(bytes..));
+        std::mem::swap(&mut self.record, &mut leader.received);
+        leader.received.extend(self.record.drain(bytes..));
         self.writes.push(self.batches);
         Next::Write(&self.record)
     }
@@ -200,10 +200,10 @@ mod tests {
     /// A leader with one request of each of two clients in flight.
     fn replicating() -> (Leader, Vec<SocketBuffers>) {
         let (mut leader, mut mail) = (Leader::new(2), vec![SocketBuffers::default(); 4]);
-        mail[2].inbox.extend([7; REQUEST]);
-        mail[3].inbox.extend([8; REQUEST]);
+        mail[2].received.extend([7; REQUEST]);
+        mail[3].received.extend([8; REQUEST]);
         assert_eq!(leader.step(NOW, &mut mail, log(0, 0)), Next::Write(&batch(&[7, 8])));
-        assert!(mail[..FOLLOWERS].iter().all(|follower| follower.outbox == batch(&[7, 8])));
+        assert!(mail[..FOLLOWERS].iter().all(|follower| follower.unsent == batch(&[7, 8])));
         (leader, mail)
     }
 
@@ -211,20 +211,20 @@ mod tests {
     fn a_reply_needs_two_of_three_disks() {
         for disks in 0..8_usize {
             let (mut leader, mut mail) = replicating();
-            mail[0].inbox.extend((disks & 1).to_le_bytes());
-            mail[1].inbox.extend((disks >> 1 & 1).to_le_bytes());
+            mail[0].received.extend((disks & 1).to_le_bytes());
+            mail[1].received.extend((disks >> 1 & 1).to_le_bytes());
             leader.step(NOW, &mut mail, log(1, disks >> 2));
             let bytes = if disks.count_ones() >= 2 { REQUEST } else { 0 };
-            assert_eq!((&mail[2].outbox, &mail[3].outbox), (&vec![7; bytes], &vec![8; bytes]));
+            assert_eq!((&mail[2].unsent, &mail[3].unsent), (&vec![7; bytes], &vec![8; bytes]));
         }
     }
 
     #[test]
     fn answered_clients_are_awaited_for_a_limited_time() {
         let (mut leader, mut mail) = replicating();
-        mail[0].inbox.extend(1_usize.to_le_bytes());
+        mail[0].received.extend(1_usize.to_le_bytes());
         assert_eq!(leader.step(NOW, &mut mail, log(1, 1)), Next::Gather(2, GATHER));
-        mail[2].inbox.extend([9; REQUEST + 1]);
+        mail[2].received.extend([9; REQUEST + 1]);
         assert_eq!(
             leader.step(NOW + GATHER / 2, &mut mail, log(1, 1)),
             Next::Gather(1, GATHER / 2)
@@ -236,12 +236,12 @@ mod tests {
     fn a_follower_acknowledges_whole_batches_once_they_are_durable() {
         let (mut follower, mut mail) = (Follower::default(), SocketBuffers::default());
         let (two, third) = ([batch(&[1]), batch(&[2, 3])].concat(), batch(&[4]));
-        mail.inbox = [&two, &third[..20]].concat();
+        mail.received = [&two, &third[..20]].concat();
         assert_eq!(follower.step(&mut mail, log(0, 0)), Next::Write(&two));
-        mail.inbox.extend(&third[20..]);
+        mail.received.extend(&third[20..]);
         assert_eq!(follower.step(&mut mail, log(1, 0)), Next::Write(&third));
-        assert!(mail.outbox.is_empty());
+        assert!(mail.unsent.is_empty());
         assert_eq!(follower.step(&mut mail, log(2, 1)), Next::Wait);
-        assert_eq!(mail.outbox, 2_usize.to_le_bytes());
+        assert_eq!(mail.unsent, 2_usize.to_le_bytes());
     }
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use sunstar::base::{ClusterId, ConnectionId, CoreId, Micros, NodeId, Time};
 use sunstar::resp::{
-    Gateway, NodeStats, NodeView, Output, Settings, Transport, TransportOutput, View,
+    Gateway, NodeStats, NodeView, Output, Settings, TopologyView, Transport, TransportOutput,
 };
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, scan_trusted};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -97,7 +97,7 @@ impl Clients {
         let keys = keys.filter(|key| !options.local || is_led_here(key));
         let keys = keys.take(KEYS_MAX.min(VALUES_MAX / options.value_size.max(1))).collect();
         let up = NodeView { is_up: true, ..NodeView::default() };
-        let view = View {
+        let view = TopologyView {
             cluster: ClusterId(7),
             node: own,
             leaders: leaders.into_iter().collect(),
@@ -107,7 +107,7 @@ impl Clients {
         };
         let (mut gateway, address) =
             (Gateway::new(settings, view), SocketAddr::from(([127, 0, 0, 1], 1)));
-        gateway.commit_cross_group();
+        gateway.enable_cross_group_txns();
         let connections = (1..=options.outstanding as u64).map(ConnectionId);
         let replies = connections.map(|connection| {
             gateway.on_connect(connection, (address, address), 0, cluster.now());
@@ -155,7 +155,7 @@ impl Clients {
         let (now, transport) = (cluster.now(), &mut self.transport);
         transport.gateway.tick(now);
         for reply in cluster.take_replies() {
-            transport.received(reply.connection, &reply.bytes, now);
+            transport.on_remote_bytes(reply.connection, &reply.bytes, now);
         }
         for local in cluster.take_local_replies() {
             transport.local_replies(local.connection, local.replies, now);
@@ -180,7 +180,7 @@ impl Clients {
                 }
                 TransportOutput::Forward((connection, node), bytes) => {
                     if scan_trusted(&bytes).is_some_and(|it| it.kind == FrameKind::ClientHello) {
-                        transport.received(connection, &welcome(node), now);
+                        transport.on_remote_bytes(connection, &welcome(node), now);
                     } else {
                         cluster.send(node, connection, &bytes);
                     }

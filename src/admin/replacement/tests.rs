@@ -1,7 +1,7 @@
 use super::*;
 
 const N2: NodeId = NodeId(2);
-const OLD: Incarnation = Incarnation(0xA);
+const OLD_DISK: Incarnation = Incarnation(0xA);
 const NEW: Incarnation = Incarnation(0xB);
 
 fn identity(incarnation: Incarnation, generation: u64, refused: &[Incarnation]) -> MemberIdentity {
@@ -9,25 +9,31 @@ fn identity(incarnation: Incarnation, generation: u64, refused: &[Incarnation]) 
     MemberIdentity { node: N2, up, incarnation: Some(incarnation), generation, refused }
 }
 
-fn refusal(refused: Result<Incarnation, GroupRefusal>) -> GroupError {
+fn rejection_reason(refused: Result<Incarnation, GroupRefusal>) -> GroupError {
     refused.expect_err("refused").reason
 }
 
 #[test]
 fn sole_rejected_incarnation_is_chosen_and_several_need_a_name() {
     let third = Incarnation(0xC);
-    assert_eq!(choose(&identity(OLD, 0, &[NEW]), None), Ok(NEW));
-    assert_eq!(refusal(choose(&identity(OLD, 0, &[NEW, third]), None)), GroupError::Invalid);
-    assert_eq!(choose(&identity(OLD, 0, &[NEW, third]), Some(third)), Ok(third));
-    assert_eq!(refusal(choose(&identity(OLD, 0, &[NEW]), Some(third))), GroupError::Invalid);
-    assert_eq!(refusal(choose(&identity(OLD, 0, &[]), None)), GroupError::NoChange);
+    assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW]), None), Ok(NEW));
+    assert_eq!(
+        rejection_reason(choose(&identity(OLD_DISK, 0, &[NEW, third]), None)),
+        GroupError::Invalid
+    );
+    assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW, third]), Some(third)), Ok(third));
+    assert_eq!(
+        rejection_reason(choose(&identity(OLD_DISK, 0, &[NEW]), Some(third))),
+        GroupError::Invalid
+    );
+    assert_eq!(rejection_reason(choose(&identity(OLD_DISK, 0, &[]), None)), GroupError::NoChange);
     assert_eq!(choose(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
     assert_eq!(choose(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
     assert_eq!(choose(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
-    let alive = MemberIdentity { up: true, ..identity(OLD, 0, &[NEW]) };
-    assert_eq!(refusal(choose(&alive, None)), GroupError::NodeUp);
+    let alive = MemberIdentity { up: true, ..identity(OLD_DISK, 0, &[NEW]) };
+    assert_eq!(rejection_reason(choose(&alive, None)), GroupError::NodeUp);
     let back = MemberIdentity { refused: Vec::new(), ..alive };
-    assert_eq!(choose(&back, None), Ok(OLD), "groups may have put it out");
+    assert_eq!(choose(&back, None), Ok(OLD_DISK), "groups may have put it out");
 }
 
 #[test]
@@ -64,7 +70,7 @@ fn old_incarnation_is_out_only_once_its_removal_is_committed() {
         (&done, ReplacementStep::Done),
     ] {
         assert_eq!(current_step(members, N2, NEW), step, "{members:?}");
-        assert_eq!(current_step(members, N2, OLD), ReplacementStep::Begun, "{members:?}");
+        assert_eq!(current_step(members, N2, OLD_DISK), ReplacementStep::Begun, "{members:?}");
     }
 }
 

@@ -139,7 +139,7 @@ fn a_budget_is_shared_by_its_comparisons() {
     assert_eq!((budget.matches(b"a*", &text), budget.matches(b"*b*", &text)), (Some(true), None));
 }
 
-/// The reference matcher, which originally applied the entries of cluster versions 1 to 3.
+/// The reference for these tests: the backtracking matcher that cluster versions 1 to 3 originally used.
 fn backtracking_match(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read) = (0, 0);
     // The pattern position after the last star, and the text position up to which the star matches.

@@ -19,7 +19,7 @@ pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<()
     }
     let before = out.len();
     let (reader, writer) = (Reader::new(reply), Writer::new(out, protocol));
-    let done = Converter { reply, reader, writer, consumed_bytes: 0 }.run();
+    let done = Converter { reply, reader, writer, consumed_bytes: 0 }.convert_reply();
     if done.is_err() {
         out.truncate(before);
     }
@@ -36,7 +36,7 @@ struct Converter<'a> {
 }
 
 impl<'a> Converter<'a> {
-    fn run(&mut self) -> Result<(), ReadError> {
+    fn convert_reply(&mut self) -> Result<(), ReadError> {
         self.convert_values(1, 0)?;
         if self.reader.position() < self.reply.len() {
             return Err(self.reader.malformed());
@@ -99,7 +99,7 @@ impl<'a> Converter<'a> {
         self.convert_values(2, depth)
     }
 
-    /// Discards the input read since `start`, and returns the writer for its replacement.
+    /// Copies the reply up to `start`, skips the bytes read since, and returns the writer for their converted form.
     #[inline]
     fn begin_replacement(&mut self, start: usize) -> &mut Writer<'a> {
         if self.consumed_bytes < start {

@@ -34,9 +34,9 @@ pub enum Token<'a> {
     Push(usize),
     /// `%`: a map header, with the number of key-value pairs.
     Map(usize),
-    /// `*+`, only in stored replies: the header of an array of pairs, which RESP2 flattens.
+    /// `*+`, only in the internal reply format: the header of an array of pairs, which RESP2 flattens.
     Pairs(usize),
-    /// `%+`, only in stored replies: the header of a map, which RESP2 encodes as an array of pairs.
+    /// `%+`, only in the internal reply format: the header of a map that RESP2 encodes as an array of pairs.
     NestedMap(usize),
 }
 
@@ -56,7 +56,7 @@ impl Token<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Line<'a> {
-    /// The line is the whole token.
+    /// A RESP token that consists of this line alone, with no payload after it.
     Token(Token<'a>),
     /// A bulk string of the given length follows, terminated by CRLF.
     Bulk(usize),
@@ -109,7 +109,7 @@ pub enum ReadError {
     Malformed(usize),
 }
 
-/// A cursor over RESP2, RESP3 or stored replies.
+/// A cursor over replies in RESP2, RESP3 or the internal, protocol-independent format.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],

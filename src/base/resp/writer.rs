@@ -182,20 +182,20 @@ impl<'a> Writer<'a> {
         self.write_length_line(kind, elements);
     }
 
-    /// Writes a null that converts to a null array in RESP2. Only for stored replies.
+    /// Writes a null that converts to a null array in RESP2. Only for the internal, protocol-independent format.
     #[inline]
     pub fn stored_null_array(&mut self) {
         self.out.extend_from_slice(b"*-1\r\n");
     }
 
-    /// Writes the header of `pairs` two-element arrays, which RESP2 flattens. Only for stored replies.
+    /// Writes the header of `pairs` two-element arrays, which RESP2 flattens. Only for the internal reply format.
     #[inline]
     pub fn stored_pairs(&mut self, pairs: usize) {
         self.out.push(b'*');
         self.write_length_line(b'+', pairs);
     }
 
-    /// Writes the header of a map that converts to an array of pairs in RESP2. Only for stored replies.
+    /// Writes the header of a map that converts to an array of pairs in RESP2. Only for the internal format.
     #[inline]
     pub fn stored_nested_map(&mut self, entries: usize) {
         self.out.push(b'%');
@@ -208,7 +208,7 @@ impl<'a> Writer<'a> {
         self.out.extend_from_slice(reply);
     }
 
-    /// Converts a stored reply to this writer's protocol, and appends it.
+    /// Converts a reply from the internal, protocol-independent format to this writer's protocol, and appends it.
     ///
     /// # Errors
     /// If `reply` is incomplete or malformed. Nothing is written in that case.

@@ -10,11 +10,11 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::planted::{PlantedBug, is_planted};
-use super::unrouted::{Caller, Unrouted};
+use super::unrouted::{Caller, UnroutedCommand};
 use super::wire_fields::WireFields;
 use crate::api::{Evidence, Options, Place};
 
-/// Commands accumulated for a frame that is not yet sealed.
+/// The commands collected for a request frame that is still being built and has not been sent.
 #[derive(Default)]
 pub(super) struct StagedBatch {
     pub(super) builder: RequestBuilder,
@@ -48,7 +48,8 @@ impl StagedBatch {
         let WireFields { kind, flags, key, value, expected, .. } = *fields;
         let flags = flags | if is_new_stream { FLAG_MAY_OVERTAKE } else { 0 };
         let operation = Operation { sequence, kind, flags, key, value, expected };
-        self.builder.push_with(&operation, fields.tail_length(), |out| fields.write_tail(out));
+        self.builder
+            .push_with_value_tail(&operation, fields.tail_length(), |out| fields.write_tail(out));
     }
 
     pub(super) fn clear(&mut self) {
@@ -64,13 +65,13 @@ impl fmt::Debug for StagedBatch {
     }
 }
 
-/// A sealed frame, kept until each of its commands has an outcome.
+/// A fully encoded request frame, kept for retries until each of its commands has an outcome.
 #[derive(Debug)]
 pub(super) struct Batch {
     /// The frame's request ID, which stays the same across retries.
     pub(super) request_id: u64,
     /// The session and the first command's sequence number, or `None` for reads.
-    pub(super) write_id: Option<(SessionId, Sequence)>,
+    pub(super) session_sequence: Option<(SessionId, Sequence)>,
     /// The encoded frame, which is reused for retries.
     pub(super) frame: SealedRequest,
     /// The caller of each command, in order.
@@ -81,7 +82,7 @@ pub(super) struct Batch {
     pub(super) atomic: bool,
     /// Whether the reply to an earlier attempt was lost. If so, the frame may have executed, and a rejected retry must
     /// not be reported as `Rejected`.
-    pub(super) maybe_ran: bool,
+    pub(super) may_have_executed: bool,
     /// Whether unsent writes must wait for this frame. If one of the frame's commands is rerouted, those writes are too.
     pub(super) blocks_staged_writes: bool,
 }
@@ -97,15 +98,15 @@ pub(super) enum BatchState {
 }
 
 impl Batch {
-    pub(super) fn sent_on(&self, link: ConnectionId) -> bool {
+    pub(super) fn is_in_flight_on(&self, link: ConnectionId) -> bool {
         matches!(self.state, BatchState::Sent { connection, .. } if connection == link)
     }
 
     /// Returns the session and sequence number of each command, in order, without a log position.
     pub(super) fn command_identities(&self) -> impl Iterator<Item = Evidence> + use<> {
-        let Self { write_id, atomic, .. } = *self;
+        let Self { session_sequence, atomic, .. } = *self;
         (0..).map(move |offset| {
-            write_id.map_or_else(Evidence::default, |(session, first)| {
+            session_sequence.map_or_else(Evidence::default, |(session, first)| {
                 let sequence = Sequence(first.0 + offset);
                 Evidence { session, sequence, place: Place::default(), atomic }
             })
@@ -115,13 +116,17 @@ impl Batch {
     /// Marks the frame for resending after its reply was lost. The frame may have executed.
     pub(super) fn mark_reply_lost(&mut self) {
         self.state = BatchState::Waiting;
-        self.maybe_ran = !is_planted(PlantedBug::DoubtForgotten);
+        self.may_have_executed = !is_planted(PlantedBug::DoubtForgotten);
     }
 }
 
 /// Decodes one of this client's frames back into commands. This slow path moves unexecuted commands to another session
 /// or group.
-pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], unrouted: &mut Vec<Unrouted>) {
+pub(super) fn decode_commands(
+    frame: &SealedRequest,
+    callers: &[Caller],
+    unrouted: &mut Vec<UnroutedCommand>,
+) {
     let frame = scan_trusted(frame.bytes()).expect("a frame of our own encoding");
     let (operations, atomic, is_read) =
         match parse_request(&frame).expect("a frame of our own encoding") {
@@ -135,9 +140,10 @@ pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], unrouted: &m
         WireFields { kind, flags, key, value, suffix: None, expected, is_read }
     });
     if atomic {
-        unrouted.push(Unrouted::new(&fields.collect::<Vec<_>>(), callers[0]));
+        unrouted.push(UnroutedCommand::new(&fields.collect::<Vec<_>>(), callers[0]));
     } else {
-        unrouted
-            .extend(fields.zip(callers).map(|(fields, &caller)| Unrouted::new(&[fields], caller)));
+        unrouted.extend(
+            fields.zip(callers).map(|(fields, &caller)| UnroutedCommand::new(&[fields], caller)),
+        );
     }
 }

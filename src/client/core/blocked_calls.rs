@@ -12,17 +12,17 @@ use super::completions::Completions;
 use crate::api::collections::renewal_delay;
 use crate::api::{Applied, Effect, Evidence};
 
-/// A blocked call's ticket, and the token that the group assigned to its waiter.
+/// Identifies a blocked command: the caller's ticket, and the wake-up token that the group assigned.
 pub(super) type WaitId = (u64, i64);
 
 #[derive(Debug, Default)]
 pub(super) struct BlockedCalls {
     calls: BTreeMap<WaitId, BlockedCall>,
-    /// Indexes into `calls`, by waiter token and by renewal time.
+    /// Lookup tables for `calls`: by the server's wake-up token, and by the time at which the wait must be renewed.
     ticket_by_token: BTreeMap<i64, u64>,
     by_renewal_time: BTreeSet<(Time, WaitId)>,
-    /// The tickets whose outcomes are delivered immediately instead of being deferred.
-    immediate_tickets: BTreeSet<u64>,
+    /// The tickets of blocking commands that complete on their first reply, even if it says they are still waiting.
+    undeferred_tickets: BTreeSet<u64>,
     /// How long a blocking command with an unknown outcome is retried past its deadline. Defaults to the command's own
     /// timeout in whole seconds.
     pub(super) grace_period: Option<Micros>,
@@ -36,8 +36,8 @@ struct BlockedCall {
 }
 
 impl BlockedCalls {
-    /// Defers a blocked call's outcome and returns its renewal time, or `None` if the call completes at once. `notice`
-    /// is the call's reply, and `range` its position in the frame's values.
+    /// Withholds the outcome of a blocked command until it is served or due for renewal. Returns the renewal time, or
+    /// `None` if it completes at once. `notice` is the server's reply, and `range` its position in the frame's values.
     pub(super) fn defer(
         &mut self,
         key @ (ticket, token): WaitId,
@@ -47,7 +47,7 @@ impl BlockedCalls {
         now: Time,
         out: &mut Completions,
     ) -> Option<Time> {
-        if self.immediate_tickets.contains(&ticket) || self.ticket_by_token.contains_key(&token) {
+        if self.undeferred_tickets.contains(&ticket) || self.ticket_by_token.contains_key(&token) {
             out.push_applied(ticket, (Effect::Done, 0), evidence, range);
             return None;
         }
@@ -65,7 +65,7 @@ impl BlockedCalls {
         }
     }
 
-    /// Completes the calls that are due for renewal by `time`. Returns the next renewal time.
+    /// Completes the blocked commands whose wait must be renewed by `time`. Returns when the next one must be renewed.
     pub(super) fn complete_due(&mut self, time: Time, out: &mut Completions) -> Option<Time> {
         while let Some(&(until, key)) = self.by_renewal_time.first() {
             if until > time {
@@ -78,10 +78,10 @@ impl BlockedCalls {
 
     pub(super) fn set_immediate(&mut self, ticket: u64, is_immediate: bool, out: &mut Completions) {
         if !is_immediate {
-            self.immediate_tickets.remove(&ticket);
+            self.undeferred_tickets.remove(&ticket);
             return;
         }
-        self.immediate_tickets.insert(ticket);
+        self.undeferred_tickets.insert(ticket);
         if let Some(key) = self.waiter_key(ticket) {
             self.complete(key, None, out);
         }

@@ -1,10 +1,10 @@
-//! The queue of outcomes for the caller. Rows point into reply buffers, so a command needs no allocation and its value
-//! is not copied.
+//! The queue of outcomes for the caller. Queue entries point into reply buffers, so a command needs no allocation and
+//! its value is not copied.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::unrouted::Unrouted;
+use super::unrouted::UnroutedCommand;
 use crate::api::{Applied, Completion, Effect, Evidence, Outcome, Rejection};
 
 /// The first of 2^40 tickets (request IDs) reserved for internal requests. Callers count up from 0 or down from the
@@ -28,18 +28,18 @@ pub(super) struct InternalOutcome {
     pub(super) evidence: Evidence,
     pub(super) value: Vec<u8>,
     /// A caller's command whose reply did not fit in a frame, and whose chunked transfer has not started yet.
-    pub(super) command: Option<Unrouted>,
+    pub(super) command: Option<UnroutedCommand>,
 }
 
 /// A queued completion whose value is a range of a separate buffer.
 #[derive(Debug)]
-struct Entry {
+struct QueuedCompletion {
     ticket: u64,
     /// The outcome, with an empty `Applied::value`; `range` locates the bytes.
     outcome: Outcome<'static>,
     evidence: Evidence,
     range: Range<usize>,
-    /// Whether `range` refers to the next queued buffer instead of the previous row's buffer.
+    /// Whether this completion's value is in the next queued reply buffer, not in the previous completion's buffer.
     starts_buffer: bool,
     /// Whether the value was fetched in chunks and has its buffer to itself.
     chunked: bool,
@@ -47,8 +47,8 @@ struct Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct Completions {
-    rows: VecDeque<Entry>,
-    /// The reply buffers, one for each row with `starts_buffer` set.
+    queue: VecDeque<QueuedCompletion>,
+    /// The buffers that hold the queued replies, one for each completion with `starts_buffer` set.
     buffers: VecDeque<Vec<u8>>,
     /// The reply buffer that holds the values of the most recently taken completions.
     current_buffer: Vec<u8>,
@@ -56,7 +56,7 @@ pub(super) struct Completions {
     awaits_buffer: bool,
     /// The range of the most recently taken value, if it was fetched in chunks.
     long_value: Option<Range<usize>>,
-    pub(super) step_outcomes: Vec<InternalOutcome>,
+    pub(super) internal_outcomes: Vec<InternalOutcome>,
 }
 
 impl Completions {
@@ -72,8 +72,9 @@ impl Completions {
         let starts_buffer = !range.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
         let place = evidence.place;
         let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        let row = Entry { ticket, outcome, evidence, range, starts_buffer, chunked: false };
-        self.rows.push_back(row);
+        let row =
+            QueuedCompletion { ticket, outcome, evidence, range, starts_buffer, chunked: false };
+        self.queue.push_back(row);
     }
 
     /// Queues the result of an executed command together with the buffer that holds its value.
@@ -87,7 +88,7 @@ impl Completions {
         is_long: bool,
     ) {
         self.push_applied(ticket, result, evidence, value);
-        let row = self.rows.back_mut().expect("pushed just now");
+        let row = self.queue.back_mut().expect("pushed just now");
         row.chunked = is_long && row.starts_buffer;
         self.attach_values(|| buffer);
     }
@@ -104,10 +105,17 @@ impl Completions {
         if is_internal_ticket(ticket) {
             let step =
                 InternalOutcome { ticket, outcome, evidence, value: Vec::new(), command: None };
-            return self.step_outcomes.push(step);
+            return self.internal_outcomes.push(step);
         }
         let (range, starts_buffer, chunked) = (0..0, false, false);
-        self.rows.push_back(Entry { ticket, outcome, evidence, range, starts_buffer, chunked });
+        self.queue.push_back(QueuedCompletion {
+            ticket,
+            outcome,
+            evidence,
+            range,
+            starts_buffer,
+            chunked,
+        });
     }
 
     /// Rejects a command that has no session or log position to report.
@@ -122,8 +130,14 @@ impl Completions {
             self.current_buffer = Vec::new();
         }
         // Copy field by field, because moving a whole row also copies its padding in small moves that stall the CPU.
-        let Entry { ticket, ref outcome, ref evidence, range: ref value, starts_buffer, chunked } =
-            *self.rows.front()?;
+        let QueuedCompletion {
+            ticket,
+            ref outcome,
+            ref evidence,
+            range: ref value,
+            starts_buffer,
+            chunked,
+        } = *self.queue.front()?;
         self.long_value = chunked.then(|| value.clone());
         if starts_buffer {
             self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
@@ -137,7 +151,7 @@ impl Completions {
             Outcome::Unknown(reason) => Outcome::Unknown(reason),
         };
         let Evidence { session, sequence, place, atomic } = *evidence;
-        self.rows.pop_front();
+        self.queue.pop_front();
         let evidence = Evidence { session, sequence, place, atomic };
         Some(Completion { ticket, outcome, evidence })
     }
@@ -145,7 +159,7 @@ impl Completions {
     /// Returns the ticket of the oldest completion.
     #[inline]
     pub(super) fn next_ticket(&self) -> Option<u64> {
-        self.rows.front().map(|row| row.ticket)
+        self.queue.front().map(|row| row.ticket)
     }
 
     /// Takes the buffer and range of the most recently taken value, if it was fetched in chunks.
@@ -156,7 +170,7 @@ impl Completions {
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.queue.is_empty()
     }
 }
 

@@ -42,10 +42,10 @@ pub(super) struct Link {
     pub(super) map_requested_at: Option<Time>,
     /// Received bytes that do not yet form a complete frame. Starts at a frame boundary.
     pub(super) input: AlignedBuf,
-    /// The frames to send, of which the driver has already written the first `written` bytes.
+    /// The frames to send, of which the driver has already written the first `written_bytes` bytes.
     pub(super) output: Vec<u8>,
     /// The length of the prefix of `output` that has been written.
-    pub(super) written: usize,
+    pub(super) written_bytes: usize,
     pub(super) send_queued: bool,
     /// On a local connection, the command frames to send by reference instead of copying them to `output`.
     pub(super) frame_refs: Option<Vec<FrameRef>>,
@@ -78,7 +78,7 @@ impl Link {
             map_requested_at: None,
             input: AlignedBuf::new(),
             output: Vec::new(),
-            written: 0,
+            written_bytes: 0,
             send_queued: false,
             frame_refs: None,
         }
@@ -89,7 +89,7 @@ impl Link {
         self.phase = LinkPhase::Handshaking;
         let group = self.group;
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
-            .encode_with(credentials.map(Credentials::parts), &mut self.output);
+            .encode_with_credentials(credentials.map(Credentials::parts), &mut self.output);
     }
 
     /// Completes the handshake and records the core that the server reported. Returns false if `node` is not the
@@ -108,7 +108,7 @@ impl Link {
     /// Queues a command frame for sending. `channel` is the index of the group's channel that owns the frame.
     pub(super) fn send(&mut self, batch: &mut Batch, channel: usize) {
         // Even local writes need checksums, because the log stores their frames verbatim.
-        if self.frame_refs.is_none() || batch.write_id.is_some() {
+        if self.frame_refs.is_none() || batch.session_sequence.is_some() {
             batch.frame.add_checksums();
         }
         let (request_id, offset) = (batch.request_id, self.output.len());
@@ -119,24 +119,24 @@ impl Link {
     }
 
     /// Returns whether the connection is ready and used by a channel, in which case it has no deadline.
-    pub(super) fn is_used(&self) -> bool {
+    pub(super) fn is_used_by_channel(&self) -> bool {
         self.phase == LinkPhase::Ready
             && self.purpose != LinkPurpose::MapFetch
             && self.channel_count > 0
     }
 
     pub(super) fn unsent(&self) -> &[u8] {
-        &self.output[self.written..]
+        &self.output[self.written_bytes..]
     }
 
     /// Discards `count` bytes of output that the driver has written.
     pub(super) fn consume_output(&mut self, count: usize) {
-        self.written += count;
+        self.written_bytes += count;
         let queued = self.output.len();
-        assert!(self.written <= queued, "{} sent of {queued}", self.written);
-        if self.written == queued {
+        assert!(self.written_bytes <= queued, "{} sent of {queued}", self.written_bytes);
+        if self.written_bytes == queued {
             self.output.clear();
-            self.written = 0;
+            self.written_bytes = 0;
         }
     }
 }

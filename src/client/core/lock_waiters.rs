@@ -6,37 +6,37 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Slot, Time};
 
-use super::unrouted::Unrouted;
+use super::unrouted::UnroutedCommand;
 
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
     /// The lock queue entries, keyed by the internal ticket of their requests.
     pub(super) entries: BTreeMap<u64, LockWaiter>,
-    /// Indexes into `entries`: by awaited lock, by each command's stream and slot, and by wake-up token.
+    /// Lookup tables for `entries`: by awaited lock, by ordered command sequence and slot, and by wake-up token.
     by_lock: BTreeMap<(Slot, Vec<u8>), u64>,
     by_order_stream: BTreeMap<(u64, Slot), u64>,
     by_token: BTreeMap<i64, u64>,
     /// Lock queue entries whose waiting commands were resent. Each blocks new locks until its commands are answered.
-    pub(super) granted_entries: Vec<GrantedEntry>,
+    pub(super) granted_entries: Vec<GrantedLockWait>,
 }
 
 #[derive(Debug)]
 pub(super) struct LockWaiter {
-    /// The ID under which the group knows this queue entry.
+    /// The ID that identifies this entry in the group's queue of lock waiters.
     pub(super) id: [u8; 8],
     pub(super) slot: Slot,
     pub(super) lock: Vec<u8>,
-    pub(super) commands: Vec<Unrouted>,
+    pub(super) commands: Vec<UnroutedCommand>,
     /// When the queue entry must be renewed. `None` while a request for it is in flight.
     pub(super) renew_at: Option<Time>,
-    token: Option<i64>,
+    wakeup_token: Option<i64>,
 }
 
 #[derive(Debug)]
-pub(super) struct GrantedEntry {
+pub(super) struct GrantedLockWait {
     pub(super) server_entry_id: [u8; 8],
     pub(super) slot: Slot,
-    /// The ticket of the entry's last command.
+    /// The ticket of the last command that waited in this lock queue entry.
     pub(super) ticket: u64,
 }
 
@@ -61,24 +61,25 @@ impl LockWaiters {
 
     pub(super) fn insert(&mut self, id: u64, name: [u8; 8], (slot, lock): (Slot, Vec<u8>)) {
         self.by_lock.insert((slot, lock.clone()), id);
-        let (commands, renew_at, token) = (Vec::new(), None, None);
-        self.entries.insert(id, LockWaiter { id: name, slot, lock, commands, renew_at, token });
+        let (commands, renew_at, wakeup_token) = (Vec::new(), None, None);
+        self.entries
+            .insert(id, LockWaiter { id: name, slot, lock, commands, renew_at, wakeup_token });
     }
 
-    pub(super) fn add_command(&mut self, id: u64, command: Unrouted) {
+    pub(super) fn add_command(&mut self, id: u64, command: UnroutedCommand) {
         let entry = self.entries.get_mut(&id).expect("it is indexed");
         self.by_order_stream.insert((command.caller.order_stream, entry.slot), id);
         entry.commands.push(command);
     }
 
-    /// Records the token that the group will send to wake the queue entry, and the entry's renewal time.
+    /// Records the token by which the group will wake this lock waiter, and when its queue entry must be renewed.
     pub(super) fn set_token(&mut self, id: u64, token: i64, renew_at: Time) {
         let entry = self.entries.get_mut(&id).expect("the caller has looked");
-        (entry.token, entry.renew_at) = (Some(token), Some(renew_at));
+        (entry.wakeup_token, entry.renew_at) = (Some(token), Some(renew_at));
         self.by_token.insert(token, id);
     }
 
-    pub(super) fn take_expired(&mut self, now: Time) -> Vec<Unrouted> {
+    pub(super) fn take_expired(&mut self, now: Time) -> Vec<UnroutedCommand> {
         let mut expired = Vec::new();
         for (&id, LockWaiter { slot, commands, .. }) in &mut self.entries {
             for command in commands.extract_if(.., |it| it.caller.deadline <= now) {
@@ -96,7 +97,7 @@ impl LockWaiters {
     pub(super) fn remove_entry(&mut self, id: u64) -> LockWaiter {
         let mut entry = self.entries.remove(&id).expect("the caller has looked");
         self.by_lock.remove(&(entry.slot, std::mem::take(&mut entry.lock)));
-        entry.token.map(|token| self.by_token.remove(&token));
+        entry.wakeup_token.map(|token| self.by_token.remove(&token));
         for command in &entry.commands {
             self.by_order_stream.remove(&(command.caller.order_stream, entry.slot));
         }

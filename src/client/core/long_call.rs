@@ -1,4 +1,5 @@
-//! Converts commands that do not fit in a frame into equivalent calls, and their replies into outcomes.
+//! Converts commands too large for a frame into Redis-style commands that can be sent in chunks, and their replies back
+//! into outcomes.
 
 use std::ops::Range;
 
@@ -23,7 +24,7 @@ pub struct LongCall {
     pub slot: Slot,
     /// Whether the call is read-only.
     pub reads: bool,
-    /// The encoded call's bytes before its large body. Together with `after`, at most 512 KiB.
+    /// The part of the encoded command that precedes its large payload. Together with `after`, at most 512 KiB.
     pub before: Vec<u8>,
     /// The buffer that contains the call's large body.
     pub buffer: Vec<u8>,
@@ -33,16 +34,16 @@ pub struct LongCall {
     pub after: Vec<u8>,
 }
 
-/// The kind of command that a long call replaces, which determines how its reply is decoded.
+/// The original kind of a command that is sent as a `LongCall`, which determines how its reply is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommandKind {
     Call,
-    /// A native get, sent as a `GET` call.
+    /// A `Command::Get`, sent as the Redis command `GET`.
     Get,
-    /// A native put, sent as a `SET` call.
+    /// A `Command::Put`, sent as the Redis command `SET`.
     Put,
-    /// The given number of native commands, sent as one `OPERATIONS` call.
-    Operations(usize),
+    /// This many native-protocol commands (put, append and so on), wrapped in one internal `OPERATIONS` command.
+    NativeOperations(usize),
 }
 
 impl LongCall {
@@ -65,7 +66,8 @@ impl LongCall {
                 call = call_of([b"GET", key]);
                 CommandKind::Get
             }
-            // Use `SET` only for a chunked put: an older group must reject the put, but would accept a plain `SET`.
+            // Use `SET` only for a put that is uploaded in chunks. A group on an older cluster version must reject this
+            // put, but would accept an unchunked `SET`.
             [WireFields { kind: OperationKind::Put, key, value, .. }] if value.len() > call_max => {
                 push(&[b"SET", key, value]);
                 CommandKind::Put
@@ -75,7 +77,7 @@ impl LongCall {
                 for &WireFields { kind, flags, key, value, expected, .. } in commands {
                     push(&[&[kind.number(), flags], key, value, expected]);
                 }
-                CommandKind::Operations(commands.len())
+                CommandKind::NativeOperations(commands.len())
             }
         };
         let body = longest_argument(&call)
@@ -128,7 +130,7 @@ impl CommandKind {
         evidence: Evidence,
         completions: &mut Completions,
     ) {
-        let count = if let Self::Operations(count) = self { count } else { 1 };
+        let count = if let Self::NativeOperations(count) = self { count } else { 1 };
         (ticket..).take(count).for_each(|ticket| completions.fail(ticket, outcome, evidence));
     }
 
@@ -143,7 +145,7 @@ impl CommandKind {
             }
             (Self::Get, [b'_', ..]) => ((Effect::NotFound, 0), 0..0),
             (Self::Put, [b'+', ..]) => ((Effect::Done, 0), 0..0),
-            (Self::Operations(count), [RAW, rows @ ..]) if rows.len() == 9 * count => {
+            (Self::NativeOperations(count), [RAW, rows @ ..]) if rows.len() == 9 * count => {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
                     let number = i64::from_le_bytes(*number);
@@ -151,7 +153,9 @@ impl CommandKind {
                 }
                 return;
             }
-            (Self::Operations(count), reply) if let Some((failed, status)) = parse_abort(reply) => {
+            (Self::NativeOperations(count), reply)
+                if let Some((failed, status)) = parse_batch_abort(reply) =>
+            {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (at, ticket) in (ticket..).take(count).enumerate() {
                     let status = if at == failed { status } else { Status::Aborted };
@@ -192,7 +196,7 @@ pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection
 }
 
 /// Parses an aborted batch's reply into the position and status of the operation that failed.
-fn parse_abort(reply: &[u8]) -> Option<(usize, Status)> {
+fn parse_batch_abort(reply: &[u8]) -> Option<(usize, Status)> {
     let Signal::BatchAborted { position, status } = Signal::in_reply(reply)? else { return None };
     Some((position, Status::from_number(status)))
 }

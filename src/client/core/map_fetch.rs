@@ -4,7 +4,7 @@ use sunstar_base::{ConnectionId, GroupId, Micros, Time};
 use sunstar_wire::client::encode_map_request;
 
 use super::link::LinkPurpose;
-use super::shared::Shared;
+use super::shared::SharedState;
 
 #[derive(Debug, Default)]
 pub(super) struct MapFetch {
@@ -19,7 +19,7 @@ pub(super) struct MapFetch {
     resume_at: Time,
     /// The time of the last successful fetch.
     fetched_at: Time,
-    /// The number of fetches in quick succession without evidence of a newer epoch.
+    /// The number of shard map fetches in quick succession without evidence that a newer map exists.
     repeated_fetches: u32,
 }
 
@@ -41,7 +41,7 @@ impl MapFetch {
     }
 
     /// Cancels any shard map fetch in progress and schedules an immediate fetch from the first seed.
-    pub(super) fn restart(&mut self, shared: &mut Shared) {
+    pub(super) fn restart(&mut self, shared: &mut SharedState) {
         if let Some(connection) = self.link.take() {
             shared.close(connection);
         }
@@ -56,7 +56,7 @@ impl MapFetch {
     }
 
     /// Starts a fetch if the map is stale, no fetch is in progress and the back-off has elapsed.
-    pub(super) fn start_if_due(&mut self, shared: &mut Shared) {
+    pub(super) fn start_if_due(&mut self, shared: &mut SharedState) {
         if !shared.map_stale || self.link.is_some() {
             return;
         }
@@ -77,7 +77,7 @@ impl MapFetch {
         self.link = Some(shared.connect(LinkPurpose::MapFetch, GroupId::default(), address));
     }
 
-    pub(super) fn send_request(connection: ConnectionId, shared: &mut Shared) {
+    pub(super) fn send_request(connection: ConnectionId, shared: &mut SharedState) {
         let deadline = shared.now + shared.options.request_timeout;
         let request = shared.next_request_id();
         shared.links.get_mut(&connection).expect("ready").deadline = deadline;
@@ -86,7 +86,7 @@ impl MapFetch {
     }
 
     /// Schedules a retry if the fetch's connection closed before a map arrived.
-    pub(super) fn on_closed(&mut self, connection: ConnectionId, shared: &mut Shared) {
+    pub(super) fn on_link_closed(&mut self, connection: ConnectionId, shared: &mut SharedState) {
         if self.link == Some(connection) {
             self.link = None;
             self.failure_count = self.failure_count.saturating_add(1);
@@ -95,7 +95,7 @@ impl MapFetch {
         }
     }
 
-    pub(super) fn on_fetched(&mut self, connection: ConnectionId, shared: &mut Shared) {
+    pub(super) fn on_fetched(&mut self, connection: ConnectionId, shared: &mut SharedState) {
         self.link = None;
         self.failure_count = 0;
         let is_repeat = shared.now < self.resume_at + FETCH_PAUSE_MAX;
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn fetches_back_off_unless_a_newer_map_exists() {
         for (is_newer, expected) in [(false, 25), (true, 200)] {
-            let mut shared = Shared::new(Options::default());
+            let mut shared = SharedState::new(Options::default());
             let mut fetch = MapFetch::new(&["seed".to_owned()], &mut shared.random);
             for millis in 0..10_000 {
                 (shared.now, shared.map_stale) = (Time(millis * 1_000), true);

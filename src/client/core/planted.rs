@@ -9,7 +9,7 @@ sunstar_base::planted_bugs! {
     ExpiryEndsDoubt,
     /// A write sent on a lost connection is retried under a new sequence number.
     RetriedAsNew,
-    /// A reply is matched to the first frame with the same command count.
+    /// The client wrongly matches a reply to the first request frame that has the same number of commands.
     ReplyToAnyFrame,
     /// The client lets groups discard results that it is still waiting for.
     AwaitedForgotten,
@@ -17,6 +17,6 @@ sunstar_base::planted_bugs! {
     ExecutedSentAgain,
     /// Only the first command that hits a lock waits; later pipelined commands are resent at once.
     PipelinePassesHold,
-    /// An in-order client accepts a previous node's late reply to reads that it has since resent elsewhere.
+    /// A client that keeps commands in order wrongly accepts a late reply to reads that it has resent to another node.
     AbandonedReadCounts,
 }

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Slot, Time};
 
-use super::unrouted::Unrouted;
+use super::unrouted::UnroutedCommand;
 
 /// The slots whose requests are redirected away from the shard map's owner, or paused in a redirect loop.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub(super) struct SlotRedirects {
     /// The redirect state of each slot. Cleared when a newer shard map arrives.
     by_slot: BTreeMap<Slot, RedirectState>,
     /// A lower bound on when the earliest pause ends. `None` if no command is waiting.
-    release_at: Option<Time>,
+    next_resume_at: Option<Time>,
 }
 
 /// The current target and back-off state of a redirected slot.
@@ -44,44 +44,45 @@ struct RedirectState {
     /// Whether the shard map also routes the slot to `channel`, as when a transaction has locked the slot.
     matches_shard_map: bool,
     redirected_at: Time,
-    /// The number of consecutive redirects, each within `LOOP_RESET_PERIOD` of the previous one.
+    /// The number of consecutive redirects, each within `REDIRECT_RESET_PERIOD` of the previous one.
     redirect_count: u32,
     /// The number of consecutive redirects that caused a pause.
     pause_count: u32,
     /// No request for the slot is sent before this time.
     resume_at: Time,
     /// The commands waiting for the pause to end, in arrival order.
-    paused: Vec<Unrouted>,
+    paused: Vec<UnroutedCommand>,
 }
 
 /// A `WrongSlot` reply that redirects the client to another group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Redirect {
     /// The channel that returned the redirect.
-    pub(super) source: usize,
-    pub(super) target: usize,
-    /// The channel of the slot's owner in the map.
-    pub(super) owner: Option<usize>,
+    pub(super) source_channel: usize,
+    pub(super) target_channel: usize,
+    /// The index of the channel to the group that owns the slot according to the shard map.
+    pub(super) map_owner: Option<usize>,
 }
 
 /// After this long without a redirect, a slot's next redirect counts as a new migration.
-const LOOP_RESET_PERIOD: Micros = Micros::from_millis(100);
+const REDIRECT_RESET_PERIOD: Micros = Micros::from_millis(100);
 
 /// The most consecutive redirects before the client assumes a loop through three or more groups.
 const REDIRECTS_MAX: u32 = 4;
 
-/// The number of pauses (about 60 ms, longer than a slot handover) after which the map's owner is retried.
-const PAUSE_COUNT_MAX: u32 = 20;
+/// The number of back-offs in a redirect loop after which the client retries the slot's owner in the shard map. They
+/// total about 60 ms, longer than a slot handover.
+const PAUSES_UNTIL_MAP_RETRY: u32 = 20;
 
-/// The bounds of the first `SHORT_PAUSE_COUNT` pauses in a redirect loop.
+/// The shortest and longest back-off in a redirect loop, for the first `PAUSES_UNTIL_STUCK` retries.
 const REDIRECT_PAUSE_MIN: Micros = Micros::from_millis(1);
 const REDIRECT_PAUSE_MAX: Micros = Micros::from_millis(5);
 
-/// The number of pauses (over a second in total) after which a slot handover counts as stuck.
-const SHORT_PAUSE_COUNT: u32 = 400;
+/// The number of back-offs in a redirect loop (over a second in total) after which a migration counts as stuck.
+const PAUSES_UNTIL_STUCK: u32 = 400;
 
-/// The longest pause for a stuck handover. It leaves time for a round trip within `LOOP_RESET_PERIOD`.
-const STUCK_PAUSE_MAX: Micros = Micros::from_millis(50);
+/// The longest back-off for a slot whose migration is stuck. A round trip must still fit in `REDIRECT_RESET_PERIOD`.
+const STUCK_SLOT_PAUSE_MAX: Micros = Micros::from_millis(50);
 
 impl SlotRedirects {
     /// Returns the channel that `slot` is redirected to, if any.
@@ -92,7 +93,7 @@ impl SlotRedirects {
     /// Whether commands may be waiting for a pause to end.
     #[inline]
     pub(super) const fn has_paused_commands(&self) -> bool {
-        self.release_at.is_some()
+        self.next_resume_at.is_some()
     }
 
     pub(super) fn is_paused(&self, slot: Slot, now: Time) -> bool {
@@ -107,10 +108,10 @@ impl SlotRedirects {
         now: Time,
         random: &mut fastrand::Rng,
     ) -> bool {
-        let Redirect { source, mut target, owner } = redirect;
+        let Redirect { source_channel, target_channel: mut target, map_owner } = redirect;
         let state = self.by_slot.entry(slot).or_insert_with(|| RedirectState {
-            channel: source,
-            redirected_by: source,
+            channel: source_channel,
+            redirected_by: source_channel,
             matches_shard_map: false,
             redirected_at: now,
             redirect_count: 0,
@@ -118,31 +119,31 @@ impl SlotRedirects {
             resume_at: now,
             paused: Vec::new(),
         });
-        if state.redirected_at + LOOP_RESET_PERIOD <= now {
+        if state.redirected_at + REDIRECT_RESET_PERIOD <= now {
             (state.redirect_count, state.pause_count) = (0, 0);
         }
         let is_bounce = state.redirect_count > 0 && target == state.redirected_by;
         state.redirect_count = state.redirect_count.saturating_add(1);
         let mut is_stuck = false;
-        if target == source || is_bounce || state.redirect_count > REDIRECTS_MAX {
+        if target == source_channel || is_bounce || state.redirect_count > REDIRECTS_MAX {
             state.pause_count = state.pause_count.saturating_add(1);
             // Cap the pause: a lock without a queue goes to the first request, so long pauses starve old waiters.
-            let pauses = if target == source {
-                state.pause_count.min(SHORT_PAUSE_COUNT)
+            let pauses = if target == source_channel {
+                state.pause_count.min(PAUSES_UNTIL_STUCK)
             } else {
                 state.pause_count
             };
             state.resume_at = now + random_backoff(pauses, random);
-            is_stuck = state.pause_count.is_multiple_of(PAUSE_COUNT_MAX);
-            target = owner.filter(|_| is_stuck).unwrap_or(target);
+            is_stuck = state.pause_count.is_multiple_of(PAUSES_UNTIL_MAP_RETRY);
+            target = map_owner.filter(|_| is_stuck).unwrap_or(target);
         }
-        (state.channel, state.redirected_by, state.redirected_at) = (target, source, now);
-        state.matches_shard_map = owner == Some(target);
+        (state.channel, state.redirected_by, state.redirected_at) = (target, source_channel, now);
+        state.matches_shard_map = map_owner == Some(target);
         is_stuck
     }
 
     /// Removes the redirect of `slot`, so that the shard map applies again. Returns the paused commands.
-    pub(super) fn remove_redirect(&mut self, slot: Slot) -> Vec<Unrouted> {
+    pub(super) fn remove_redirect(&mut self, slot: Slot) -> Vec<UnroutedCommand> {
         self.by_slot.remove(&slot).map_or_else(Vec::new, |state| state.paused)
     }
 
@@ -150,46 +151,50 @@ impl SlotRedirects {
     ///
     /// # Panics
     /// If the slot is not paused.
-    pub(super) fn pause_command(&mut self, slot: Slot, command: Unrouted) -> Time {
+    pub(super) fn pause_command(&mut self, slot: Slot, command: UnroutedCommand) -> Time {
         let state = self.by_slot.get_mut(&slot).expect("only a detour is paused");
         state.paused.push(command);
         let resume_at = state.resume_at;
-        self.release_at = Some(self.release_at.map_or(resume_at, |at| at.min(resume_at)));
+        self.next_resume_at = Some(self.next_resume_at.map_or(resume_at, |at| at.min(resume_at)));
         resume_at
     }
 
     /// Moves the commands whose pause has ended into `unrouted`. Returns when the next pause ends.
-    pub(super) fn resume(&mut self, now: Time, unrouted: &mut Vec<Unrouted>) -> Option<Time> {
-        if self.release_at.is_some_and(|at| at <= now) {
-            self.release_at = None;
-            // Drop idle entries that were caused by locks, because no new shard map will arrive to clear them.
+    pub(super) fn resume(
+        &mut self,
+        now: Time,
+        unrouted: &mut Vec<UnroutedCommand>,
+    ) -> Option<Time> {
+        if self.next_resume_at.is_some_and(|at| at <= now) {
+            self.next_resume_at = None;
+            // Drop idle redirects that a lock caused, not a migration, because no new shard map will arrive to clear them.
             self.by_slot.retain(|_, it| {
                 !(it.matches_shard_map
                     && it.paused.is_empty()
-                    && it.redirected_at + LOOP_RESET_PERIOD <= now)
+                    && it.redirected_at + REDIRECT_RESET_PERIOD <= now)
             });
             for state in self.by_slot.values_mut().filter(|state| !state.paused.is_empty()) {
                 if state.resume_at <= now {
                     unrouted.append(&mut state.paused);
                 } else {
                     let next =
-                        self.release_at.map_or(state.resume_at, |at| at.min(state.resume_at));
-                    self.release_at = Some(next);
+                        self.next_resume_at.map_or(state.resume_at, |at| at.min(state.resume_at));
+                    self.next_resume_at = Some(next);
                 }
             }
         }
-        self.release_at
+        self.next_resume_at
     }
 
     /// Discards all redirects when a newer shard map arrives. Returns the paused commands.
-    pub(super) fn clear(&mut self) -> Vec<Unrouted> {
-        self.release_at = None;
+    pub(super) fn clear(&mut self) -> Vec<UnroutedCommand> {
+        self.next_resume_at = None;
         std::mem::take(&mut self.by_slot).into_values().flat_map(|state| state.paused).collect()
     }
 
     /// Moves the paused commands that have timed out into `expired`. Returns the earliest remaining deadline.
-    pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<Unrouted>) -> Option<Time> {
-        self.release_at?;
+    pub(super) fn expire(&mut self, now: Time, expired: &mut Vec<UnroutedCommand>) -> Option<Time> {
+        self.next_resume_at?;
         let waiting = self.by_slot.values_mut().map(|state| &mut state.paused);
         waiting.filter_map(|waiting| take_expired(waiting, now, expired)).min()
     }
@@ -197,21 +202,21 @@ impl SlotRedirects {
 
 /// Moves timed-out commands from `unrouted` to `expired`. Returns the earliest remaining deadline.
 pub(super) fn take_expired(
-    unrouted: &mut Vec<Unrouted>,
+    unrouted: &mut Vec<UnroutedCommand>,
     now: Time,
-    expired: &mut Vec<Unrouted>,
+    expired: &mut Vec<UnroutedCommand>,
 ) -> Option<Time> {
     expired.extend(unrouted.extract_if(.., |command| command.caller.deadline <= now));
     unrouted.iter().map(|command| command.caller.deadline).min()
 }
 
 /// Returns a random back-off. Its upper bound grows by a millisecond with each consecutive pause, but stays at
-/// `REDIRECT_PAUSE_MAX` for the duration of a normal handover.
+/// `REDIRECT_PAUSE_MAX` for the duration of a normal slot handover between groups.
 fn random_backoff(pauses: u32, random: &mut fastrand::Rng) -> Micros {
     let longest =
         REDIRECT_PAUSE_MIN.0.saturating_mul(u64::from(pauses) + 1).min(REDIRECT_PAUSE_MAX.0);
-    let stuck_pause = REDIRECT_PAUSE_MIN.0 * u64::from(pauses.saturating_sub(SHORT_PAUSE_COUNT));
-    Micros(random.u64(REDIRECT_PAUSE_MIN.0..=(longest + stuck_pause).min(STUCK_PAUSE_MAX.0)))
+    let stuck_pause = REDIRECT_PAUSE_MIN.0 * u64::from(pauses.saturating_sub(PAUSES_UNTIL_STUCK));
+    Micros(random.u64(REDIRECT_PAUSE_MIN.0..=(longest + stuck_pause).min(STUCK_SLOT_PAUSE_MAX.0)))
 }
 
 #[cfg(test)]
@@ -225,9 +230,14 @@ mod tests {
         let mut redirects = SlotRedirects::default();
         let mut random = fastrand::Rng::with_seed(1);
         let mut now = Time(0);
-        for &(at, source, target) in moments {
+        for &(at, source_channel, target_channel) in moments {
             now = Time(0) + Micros::from_millis(at);
-            redirects.record(SLOT, Redirect { source, target, owner: Some(9) }, now, &mut random);
+            redirects.record(
+                SLOT,
+                Redirect { source_channel, target_channel, map_owner: Some(9) },
+                now,
+                &mut random,
+            );
         }
         (redirects.channel_of(SLOT), redirects.is_paused(SLOT, now))
     }

@@ -13,16 +13,17 @@ use sunstar_base::{GroupId, NodeId, PeerCore};
 
 /// Which core of each other node relays a gateway's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Relay {
+pub(super) struct RelayRoute {
     /// The gateway's node, which it reaches without sockets.
     pub(super) local_node: NodeId,
-    /// A group ID that maps to the relay core, since a handshake selects a core by group. The group need not exist.
+    /// A group ID that selects the remote core that forwards this gateway's frames, since a handshake can name a core
+    /// only by group. The group need not exist.
     pub(super) group: GroupId,
 }
 
-impl Relay {
-    /// Chooses a gateway's relay core. Gateways are numbered across all nodes, so they spread evenly even over larger
-    /// nodes.
+impl RelayRoute {
+    /// Chooses which core of each remote node forwards this gateway's frames. Gateways are numbered across all nodes,
+    /// so they spread evenly even over nodes with more cores.
     pub(super) fn for_gateway(gateway: PeerCore, smp: u16) -> Self {
         let number = gateway.node.0.wrapping_mul(smp.into()).wrapping_add(gateway.core.0.into());
         let number = u32::try_from(number % u64::from(GroupId::END.0 - 1)).expect("below a u32");

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use sunstar_base::collections::Map;
 use sunstar_base::sources::{self, Name};
 
-use super::unrouted::Unrouted;
+use super::unrouted::UnroutedCommand;
 
 #[derive(Debug, Default)]
 pub(super) struct ScriptSources {
     /// Each script's source and reference count, by script name.
     by_name: Map<Name, (Arc<[u8]>, usize)>,
-    /// The scripts that each ticket uses: the first, and any further ones in a transaction.
+    /// The scripts that each command uses, by its ticket: the first script, and any further ones in a transaction.
     names_by_ticket: Map<u64, (Name, Vec<Name>)>,
 }
 
@@ -50,7 +50,7 @@ impl ScriptSources {
     }
 
     #[inline]
-    pub(super) fn release(&mut self, ticket: u64) {
+    pub(super) fn release_for_ticket(&mut self, ticket: u64) {
         if !self.names_by_ticket.is_empty() {
             self.drop_references(ticket);
         }
@@ -72,7 +72,7 @@ impl ScriptSources {
     /// a source is missing.
     pub(super) fn restore(
         &self,
-        command: &mut Unrouted,
+        command: &mut UnroutedCommand,
         sent_sources: &mut BTreeSet<Name>,
     ) -> bool {
         let Some((list, rest)) = command.call().and_then(sources::split) else { return true };
@@ -101,7 +101,7 @@ mod tests {
             assert!(cache.strip_sources(ticket, &call).is_some_and(|named| named.len() < 100));
         }
         for (ticket, left) in [(3, 1), (2, 1), (2, 1), (1, 0)] {
-            cache.release(ticket);
+            cache.release_for_ticket(ticket);
             assert_eq!(cache.by_name.len(), left);
         }
         assert!(cache.names_by_ticket.is_empty());

@@ -11,28 +11,28 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{SealedRequest, encode_map_request};
 
 use super::action::Action;
-use super::batch::{Batch, StagedBatch, decode_all};
+use super::batch::{Batch, StagedBatch, decode_commands};
 use super::blocked_calls::{BlockedCalls, WaitId};
 use super::completions::Completions;
 use super::link::{IDLE_TIMEOUT, Link, LinkPhase, LinkPurpose};
-use super::relay::Relay;
+use super::relay::RelayRoute;
 use super::routing::Routing;
 use super::script_sources::ScriptSources;
-use super::unrouted::{Caller, Unrouted};
+use super::unrouted::{Caller, UnroutedCommand};
 use crate::api::{Evidence, Options};
 
 /// The state shared by all per-group channels of one client.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct SharedState {
     pub(super) options: Options,
     /// Whether time during which a group reports being busy is excluded from `operation_timeout`.
     pub(super) waits_while_busy: bool,
-    /// Whether a write that must run directly after the previous one is flagged as chained on the wire.
+    /// Whether frames flag each write that may run only directly after the previous one, so the group keeps the order.
     pub(super) flags_chained_writes: bool,
     /// The gateway that this client belongs to, if any.
     pub(super) session_owner: Option<SessionOwner>,
-    /// The relay configuration, if this client limits its connections to each remote node.
-    pub(super) relay: Option<Relay>,
+    /// Which core of each remote node forwards this client's frames, if the client limits its connections per node.
+    pub(super) relay: Option<RelayRoute>,
     /// The latest time reported by the driver. Never decreases.
     pub(super) now: Time,
     /// A lower bound on the next deadline or timer expiry.
@@ -50,16 +50,16 @@ pub(super) struct Shared {
     /// The shortest round-trip time measured to each node since the latest connection to it was opened.
     round_trip_times: VecMap<NodeId, Micros>,
     /// Connections that channels found unresponsive. The client core closes them immediately.
-    pub(super) silent_links: Vec<ConnectionId>,
+    pub(super) unresponsive_links: Vec<ConnectionId>,
     pub(super) actions: VecDeque<Action>,
     pub(super) completions: Completions,
     pub(super) scripts: ScriptSources,
     /// Commands to route to a channel at the next poll.
-    pub(super) unrouted_commands: Vec<Unrouted>,
+    pub(super) unrouted_commands: Vec<UnroutedCommand>,
     /// Commands that were sent to a group that does not serve their slot. The client core forwards them immediately.
-    pub(super) redirected_commands: Vec<Misrouted>,
+    pub(super) redirected_commands: Vec<MisroutedCommand>,
     /// The request ID for the next frame. IDs are never reused.
-    pub(super) next_request: u64,
+    pub(super) next_request_id: u64,
     pub(super) blocked_calls: BlockedCalls,
     /// The ID for the next connection. IDs are never reused.
     pub(super) next_connection: u64,
@@ -72,8 +72,8 @@ pub(super) struct Shared {
 
 /// A command that was sent to a group that does not serve its slot.
 #[derive(Debug)]
-pub(super) struct Misrouted {
-    pub(super) command: Unrouted,
+pub(super) struct MisroutedCommand {
+    pub(super) command: UnroutedCommand,
     /// The index of the channel that returned the redirect.
     pub(super) source: usize,
     /// The group that the redirect points to, or zero if the server named none.
@@ -105,7 +105,7 @@ const SPARE_BUFFERS_MAX: usize = 64;
 /// How often the client refreshes the leaders of groups that have several Raft logs (lanes).
 pub(super) const LEADER_REFRESH_INTERVAL: Micros = Micros::from_secs(1);
 
-impl Shared {
+impl SharedState {
     pub(super) fn new(options: Options) -> Self {
         let seed = if options.seed == Options::SEED_UNSET { 1 } else { options.seed };
         Self {
@@ -123,13 +123,13 @@ impl Shared {
             links: VecMap::new(),
             core_counts: VecMap::new(),
             round_trip_times: VecMap::new(),
-            silent_links: Vec::new(),
+            unresponsive_links: Vec::new(),
             actions: VecDeque::new(),
             completions: Completions::default(),
             scripts: ScriptSources::default(),
             unrouted_commands: Vec::new(),
             redirected_commands: Vec::new(),
-            next_request: 1,
+            next_request_id: 1,
             blocked_calls: BlockedCalls::default(),
             next_connection: 1,
             staged_batch_pool: Vec::new(),
@@ -152,8 +152,8 @@ impl Shared {
     }
 
     pub(super) fn next_request_id(&mut self) -> u64 {
-        self.next_request += 1;
-        self.next_request - 1
+        self.next_request_id += 1;
+        self.next_request_id - 1
     }
 
     /// Records that `node` runs `smp` cores. Zero means unknown and is ignored.
@@ -201,7 +201,7 @@ impl Shared {
     }
 
     /// Returns a per-client number for spreading load. The gateways of a node get consecutive numbers.
-    pub(super) fn client_number(&self) -> u64 {
+    pub(super) fn load_balancing_id(&self) -> u64 {
         self.session_owner.map_or(self.options.seed, |owner| owner.node.0.wrapping_add(owner.core))
     }
 
@@ -215,7 +215,8 @@ impl Shared {
         PeerCore { node, core: ShardMap::home_core(group, smp) }
     }
 
-    /// Returns the group whose core on `node` receives the frames for `group`: `group` itself, or the relay group.
+    /// Returns the group ID that selects which core of `node` receives the frames for `group`: `group` itself for a
+    /// direct connection, or else the ID of a core that forwards them.
     pub(super) fn ingress_group(&self, node: NodeId, group: GroupId) -> GroupId {
         let Some(relay) = self.relay.filter(|it| it.local_node != node) else { return group };
         let relaying = self.core_of(node, relay.group);
@@ -279,7 +280,7 @@ impl Shared {
     }
 
     /// Returns whether the connection has received nothing for `request_timeout`.
-    pub(super) fn is_silent(&self, connection: ConnectionId) -> bool {
+    pub(super) fn is_link_silent(&self, connection: ConnectionId) -> bool {
         let timeout = self.options.request_timeout;
         self.links.get(&connection).is_some_and(|link| link.last_received_at + timeout <= self.now)
     }
@@ -326,18 +327,18 @@ impl Shared {
         let session =
             (staged.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
         let frame = staged.builder.seal(0, GroupId::default(), session, SealedRequest::default());
-        decode_all(&frame, &staged.callers, &mut self.unrouted_commands);
-        self.recycle_staged(staged);
+        decode_commands(&frame, &staged.callers, &mut self.unrouted_commands);
+        self.recycle_staged_batch(staged);
     }
 
     /// Queues a frame's commands for another channel or session. The frame must be known never to execute.
     pub(super) fn reroute_batch(&mut self, batch: Batch) {
-        decode_all(&batch.frame, &batch.callers, &mut self.unrouted_commands);
+        decode_commands(&batch.frame, &batch.callers, &mut self.unrouted_commands);
         self.recycle_batch(batch.frame, batch.callers);
     }
 
-    /// Defers the outcome of a blocked call, and schedules a wake-up for its renewal.
-    pub(super) fn defer_outcome(
+    /// Withholds the outcome of a blocked command, and sets a timer for when its wait must be renewed.
+    pub(super) fn defer_blocked_outcome(
         &mut self,
         key: WaitId,
         evidence: Evidence,
@@ -351,7 +352,7 @@ impl Shared {
         }
     }
 
-    /// Completes the blocked calls that are due for renewal by `time`.
+    /// Completes the blocking commands (such as `BLPOP`) whose callers must renew their wait by `time`.
     pub(super) fn release_blocked_calls(&mut self, time: Time) {
         if let Some(next) = self.blocked_calls.complete_due(time, &mut self.completions) {
             self.schedule_wakeup(next);
@@ -362,7 +363,7 @@ impl Shared {
         self.staged_batch_pool.pop().unwrap_or_default()
     }
 
-    pub(super) fn recycle_staged(&mut self, mut staged: StagedBatch) {
+    pub(super) fn recycle_staged_batch(&mut self, mut staged: StagedBatch) {
         if self.staged_batch_pool.len() < SPARE_BUFFERS_MAX {
             staged.clear();
             self.staged_batch_pool.push(staged);

@@ -8,27 +8,27 @@ use sunstar_base::stage::{Handle, Token};
 
 use super::completions::FIRST_INTERNAL_TICKET;
 use super::long_call::{CommandKind, LongCall};
-use super::unrouted::Unrouted;
+use super::unrouted::UnroutedCommand;
 use crate::api::Evidence;
 
 /// The maximum chunk size. It limits the delay for the group's other commands to a few milliseconds.
 pub(super) const CHUNK_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug)]
-pub(super) struct Transfers {
+pub(super) struct ChunkedTransfers {
     /// The active transfers, keyed by internal ticket and therefore oldest first.
-    pub(super) active: BTreeMap<u64, Transfer>,
+    pub(super) active: BTreeMap<u64, ChunkedTransfer>,
     pub(super) last_ticket: u64,
     /// Calls longer than this many bytes are uploaded in chunks.
     pub(super) chunk_threshold: usize,
     pub(super) chunk_bytes_min: usize,
     /// The submission number and internal ticket of each transfer that waits for memory to fetch its reply.
     pub(super) fetch_queue: BTreeSet<(u64, u64)>,
-    /// The total size of the replies being fetched, the current budget for them, and the largest possible budget.
+    /// The total bytes of the large replies being fetched, the memory now available for them, and its upper limit.
     pub(super) fetching_bytes: usize,
     pub(super) fetch_budget: usize,
     pub(super) fetch_budget_max: usize,
-    /// The time until which queued reads keep waiting for memory. Each completed fetch extends it.
+    /// The deadline for reads that wait for memory to fetch a large reply. Each fully fetched reply extends it.
     pub(super) queue_deadline: Time,
     /// The encoded maximum string length to attach to calls, if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
@@ -37,20 +37,20 @@ pub(super) struct Transfers {
 }
 
 #[derive(Debug)]
-pub(super) struct Transfer {
+pub(super) struct ChunkedTransfer {
     /// The caller's ticket for the transfer's first command.
     pub(super) ticket: u64,
     pub(super) submit_order: u64,
     pub(super) kind: CommandKind,
     /// The call to execute. A write frees its body once the upload is complete.
     pub(super) call: LongCall,
-    /// Whether the call runs in a log entry, in which case a long reply is stored in the group's state.
+    /// Whether the command goes through the Raft log, in which case a large reply is stored in replicated state.
     pub(super) is_logged: bool,
     pub(super) phase: TransferPhase,
     /// The deadline for retrying a read or waiting for memory. Each received chunk extends it.
     pub(super) deadline: Time,
-    /// The writes that must execute after this transfer.
-    pub(super) later_writes: Vec<Unrouted>,
+    /// The later writes that are held back until this chunked command has executed, to preserve their order.
+    pub(super) later_writes: Vec<UnroutedCommand>,
 }
 
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(super) enum TransferPhase {
     Uploading(Token, usize),
     Running(Option<Token>),
     /// The reply cannot be fetched yet, because other replies use up the memory budget.
-    Queued(Handle, ReplyMetadata),
+    AwaitingMemory(Handle, ReplyMetadata),
     Fetching(Handle, ReplyMetadata, Vec<u8>),
     BackingOff(Time),
 }
@@ -68,7 +68,7 @@ pub(super) enum TransferPhase {
 /// The numeric result and execution details of a call whose reply is fetched in chunks.
 pub(super) type ReplyMetadata = (i64, Evidence);
 
-impl Default for Transfers {
+impl Default for ChunkedTransfers {
     fn default() -> Self {
         Self {
             active: BTreeMap::new(),
@@ -86,21 +86,23 @@ impl Default for Transfers {
     }
 }
 
-impl Transfers {
+impl ChunkedTransfers {
     pub(super) fn chunk_size(&self, bytes: usize) -> usize {
         (bytes / 4).clamp(self.chunk_bytes_min, CHUNK_BYTES_MAX)
     }
 
     /// Returns the next reply to fetch, as transfer ID and length. Overdue writes go first, since their replies expire.
-    pub(super) fn next_queued(&self, now: Time) -> Option<(u64, usize)> {
+    pub(super) fn next_reply_to_fetch(&self, now: Time) -> Option<(u64, usize)> {
         let mut queued = self.fetch_queue.iter().map(|&(_, id)| (id, &self.active[&id]));
         let overdue = queued.clone().find(|(_, it)| !it.call.reads && now >= it.deadline);
         let (id, transfer) = overdue.or_else(|| queued.next())?;
-        let TransferPhase::Queued(handle, _) = transfer.phase else { unreachable!("it is queued") };
+        let TransferPhase::AwaitingMemory(handle, _) = transfer.phase else {
+            unreachable!("it is queued")
+        };
         Some((id, reply_length(handle)))
     }
 
-    pub(super) fn take_queued(&mut self, id: u64) -> Transfer {
+    pub(super) fn take_queued_fetch(&mut self, id: u64) -> ChunkedTransfer {
         let transfer = self.active.remove(&id).expect("it is queued");
         self.fetch_queue.remove(&(transfer.submit_order, id));
         transfer

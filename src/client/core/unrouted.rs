@@ -8,7 +8,7 @@ use super::wire_fields::{OwnedWireFields, WireFields};
 /// A command or atomic batch that awaits routing, because the shard map is not known yet or because its previous group
 /// definitely did not execute it. This is a slow path, so it owns its bytes.
 #[derive(Clone, Debug)]
-pub(super) struct Unrouted {
+pub(super) struct UnroutedCommand {
     /// One or more commands, all for the same slot.
     commands: Vec<OwnedWireFields>,
     /// The ticket and deadline of the first command.
@@ -35,7 +35,7 @@ pub(super) struct Caller {
 
 /// A command that was held back to preserve order. It has had no effect, and is sent once its caller resumes it.
 #[derive(Debug)]
-pub struct Parked(pub(super) Unrouted);
+pub struct Parked(pub(super) UnroutedCommand);
 
 impl Parked {
     /// Returns the ticket that was passed to `submit`.
@@ -48,7 +48,7 @@ impl Parked {
         self.0.slot()
     }
 
-    /// Marks the parked call as read-only, so that it is sent as a read and bypasses the log.
+    /// Marks this held-back command as read-only, so that it is sent as a read and bypasses the Raft log.
     pub fn keep_out_of_log(&mut self) {
         self.0.commands[0].is_read = true;
     }
@@ -61,7 +61,7 @@ impl Caller {
     }
 }
 
-impl Unrouted {
+impl UnroutedCommand {
     pub(super) fn new(commands: &[WireFields<'_>], caller: Caller) -> Self {
         Self { commands: commands.iter().map(OwnedWireFields::from_fields).collect(), caller }
     }

@@ -15,13 +15,13 @@ use crate::api::{Command, CommandError, OPERATION_OVERHEAD_BYTES};
 #[doc(hidden)]
 pub struct Tail<'a> {
     length: usize,
-    write: &'a dyn Fn(&mut Vec<u8>),
+    append_bytes: &'a dyn Fn(&mut Vec<u8>),
 }
 
 impl<'a> Tail<'a> {
     /// Creates a value suffix. `write` must append exactly `length` bytes and leave existing bytes unchanged.
     pub const fn new(length: usize, write: &'a dyn Fn(&mut Vec<u8>)) -> Self {
-        Self { length, write }
+        Self { length, append_bytes: write }
     }
 }
 
@@ -138,7 +138,7 @@ impl<'a> WireFields<'a> {
 
     pub(super) fn write_tail(&self, out: &mut Vec<u8>) {
         if let Some(tail) = self.suffix {
-            (tail.write)(out);
+            (tail.append_bytes)(out);
         }
     }
 

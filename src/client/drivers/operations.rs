@@ -109,7 +109,7 @@ macro_rules! operations {
             loop {
                 let outcome = self.execute(request.command()).await;
                 let Some(answer) = request.advance(outcome)? else { continue };
-                if request.prepare_release(&answer) {
+                if request.prepare_reply_release(&answer) {
                     drop(self.execute(request.command()));
                 }
                 return request.result(answer);

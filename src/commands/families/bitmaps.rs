@@ -21,7 +21,7 @@ family! {
     BITOP("bitop", -4, [WRITE DENYOOM], Safe, "2.6.0",
         "Performs bitwise operations on multiple strings, and stores the result.")
         { synopsis: "<operation: AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key ...",
-          keys: &[second(OW_UPDATE), keys_from(3, RO_ACCESS)], event: Store(string("set")) }
+          keys: &[second(OW_UPDATE), keys_from(3, RO_ACCESS)], event: StoreOrDelete(string("set")) }
     BITPOS("bitpos", -3, [READONLY UNLOGGED], Safe, "2.8.7", "Finds the first set (1) or clear (0) bit in a string.")
         { synopsis: "key bit [range: start [end-unit-block: end [unit: BYTE | BIT]]]", keys: &[first(RO_ACCESS)] }
     GETBIT("getbit", 3, [READONLY FAST], Safe, "2.2.0", "Returns a bit value by offset.")

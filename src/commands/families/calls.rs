@@ -1,12 +1,12 @@
-//! The internal calls that gateways and scripts send to groups (`schema/values.md`). Clients' commands of the same
-//! names have other rows, and permissions are checked against those.
+//! The internal commands that gateways and scripts send to groups (`schema/values.md`). Client commands of the same
+//! names have separate table entries, against which permissions are checked.
 //!
-//! `PUBLISH` counts as a write, because only a log entry can emit events. `BLOCK` has no row, so that no call can
-//! contain it.
+//! `PUBLISH` counts as a write, because only a log entry can emit keyspace events or messages. The wrapper for blocking
+//! commands, `BLOCK`, is not listed, so that it cannot be nested in another command.
 
 use super::prelude::*;
 
-/// The key access of internal calls, which declare none. It counts as a write when a script calls `OBJECT` or `MEMORY`.
+/// The empty key access flags of internal commands. They count as a write when a script calls `OBJECT` or `MEMORY`.
 const UNSPECIFIED_ACCESS: Access = Access::empty();
 
 family! {

@@ -18,7 +18,7 @@ family! {
         { synopsis: "key longitude latitude radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
               [count-block: COUNT count [ANY]] [order: ASC | DESC] [store: STORE key | STOREDIST key]",
           keys: &[first(RO_ACCESS), keys_by_search(Search::Keyword("STORE"), 6, OW_UPDATE),
-                  keys_by_search(Search::Keyword("STOREDIST"), 6, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
+                  keys_by_search(Search::Keyword("STOREDIST"), 6, OW_UPDATE)], event: StoreOrDelete(sorted_set("georadiusstore")) }
     GEORADIUS_RO("georadius_ro", -6, [READONLY], Safe, "3.2.10", "GEORADIUS without STORE.")
         { synopsis: "key longitude latitude radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
               [count-block: COUNT count [ANY]] [order: ASC | DESC]", keys: &[first(RO_ACCESS)] }
@@ -26,7 +26,7 @@ family! {
         { synopsis: "key member radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [count-block: \
               COUNT count [ANY]] [order: ASC | DESC] [store: STORE key | STOREDIST key]",
           keys: &[first(RO_ACCESS), keys_by_search(Search::Keyword("STORE"), 5, OW_UPDATE),
-                  keys_by_search(Search::Keyword("STOREDIST"), 5, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
+                  keys_by_search(Search::Keyword("STOREDIST"), 5, OW_UPDATE)], event: StoreOrDelete(sorted_set("georadiusstore")) }
     GEORADIUSBYMEMBER_RO("georadiusbymember_ro", -5, [READONLY], Safe, "3.2.10", "Read-only GEORADIUSBYMEMBER.")
         { synopsis: "key member radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [count-block: \
               COUNT count [ANY]] [order: ASC | DESC]", keys: &[first(RO_ACCESS)] }
@@ -43,5 +43,5 @@ family! {
               | MI>>>> | \
               <polygon: BYPOLYGON num-vertices <first: longitude latitude> <second: longitude latitude> \
               <further: longitude latitude> ...>> [order: ASC | DESC] [count-block: COUNT count [ANY]] [STOREDIST]",
-          keys: &[first(OW_UPDATE), second(RO_ACCESS)], event: Store(sorted_set("geosearchstore")) }
+          keys: &[first(OW_UPDATE), second(RO_ACCESS)], event: StoreOrDelete(sorted_set("geosearchstore")) }
 }

@@ -21,7 +21,7 @@ family! {
     HGET("hget", 3, [READONLY FAST], Safe, "2.0.0", "Reads a field.")
         { synopsis: "key field", keys: &[first(RO_ACCESS)] }
     HGETALL("hgetall", 2, [READONLY], Safe, "2.0.0", "Lists fields and values.")
-        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_TIP] }
     HGETDEL("hgetdel", -5, [WRITE FAST], Safe, "8.0.0", "Reads fields and removes them.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_DELETE)],
           event: Edit(hash("hdel")), version: ClusterVersion::FOURTH }
@@ -34,7 +34,7 @@ family! {
     HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")
         { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditOrNoop(hash("hincrbyfloat")) }
     HKEYS("hkeys", 2, [READONLY], Safe, "2.0.0", "Lists the fields.")
-        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_TIP] }
     HLEN("hlen", 2, [READONLY FAST], Safe, "2.0.0", "Counts the fields.")
         { synopsis: "key", keys: &[first(RO)] }
     HMGET("hmget", -3, [READONLY FAST], Safe, "2.0.0", "Reads several fields.")
@@ -75,5 +75,5 @@ family! {
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RO_ACCESS)],
           version: ClusterVersion::FIFTH }
     HVALS("hvals", 2, [READONLY], Safe, "2.0.0", "Lists the values.")
-        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_TIP] }
 }

@@ -6,7 +6,7 @@ family! {
     Keyspace(KeyspaceCommand), Command::defaults("generic", Categories::KEYSPACE);
 
     KEYS("keys", 2, [READONLY KEYSPACE], Dangerous, "1.0.0", "Returns all key names that match a pattern.")
-        { synopsis: "pattern", tips: &[UNORDERED, ALL_SHARDS], in_scripts: Runs }
+        { synopsis: "pattern", tips: &[UNORDERED_TIP, ALL_SHARDS], in_scripts: Runs }
     OBJECT("object", -2, [], Safe, "2.2.3", "A container for object introspection commands.")
         { in_scripts: RunsAs(Id::CALL_OBJECT) } [
         OBJECT_ENCODING("object|encoding", 3, [READONLY], Safe, "2.2.3",

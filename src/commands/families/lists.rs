@@ -10,7 +10,7 @@ family! {
           keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)], event: ByOptions(move_event) }
     BLMPOP("blmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "LMPOP that waits for an element.")
         { synopsis: "timeout numkeys key ... <where: LEFT | RIGHT> [COUNT count]",
-          keys: &[counted_keys(2, RW_ACCESS_DELETE)], event: ByOptions(pop_event) }
+          keys: &[counted_keys(2, RW_ACCESS_DELETE)], event: ByOptions(mpop_event) }
     BLPOP("blpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "LPOP that waits on several lists.")
         { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
     BRPOP("brpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "RPOP that waits on several lists.")
@@ -30,7 +30,7 @@ family! {
           keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)], event: ByOptions(move_event) }
     LMPOP("lmpop", -4, [WRITE], Safe, "7.0.0", "Pops from the first list that exists.")
         { synopsis: "numkeys key ... <where: LEFT | RIGHT> [COUNT count]", keys: &[counted_keys(1, RW_ACCESS_DELETE)],
-          event: ByOptions(pop_event) }
+          event: ByOptions(mpop_event) }
     LPOP("lpop", -2, [WRITE FAST], Safe, "1.0.0", "Pops from the head.")
         { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
     LPOS("lpos", -3, [READONLY], Safe, "6.0.6", "Finds the indexes of an element.")
@@ -65,7 +65,7 @@ fn move_event(args: &[&[u8]]) -> EventRule {
 }
 
 /// Selects the keyspace event of `LMPOP` or `ZMPOP`. Searches backwards, because a key may be named `LEFT` or `MIN`.
-pub(super) fn pop_event(args: &[&[u8]]) -> EventRule {
+pub(super) fn mpop_event(args: &[&[u8]]) -> EventRule {
     let ends = [
         ("LEFT", list("lpop")),
         ("RIGHT", list("rpop")),

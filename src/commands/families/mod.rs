@@ -18,7 +18,7 @@ macro_rules! family {
         $family:ident($ids:ident), $defaults:expr;
         $($id:ident $head:tt $fields:tt $([$($sub:ident $sub_head:tt $sub_fields:tt)*])?)*
     ) => {
-        /// The commands of one family.
+        /// The command IDs of one family of commands, such as those on lists.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[expect(missing_docs, reason = "their rows describe them")]
         pub enum $ids {
@@ -35,7 +35,7 @@ macro_rules! family {
 
         const DEFAULTS: Command = $defaults;
 
-        /// The family's table rows, in the order of their IDs.
+        /// The command table entries of this family of commands, ordered by command ID.
         pub(super) static ROWS: &[Command] = &[$(
             family!(@row $id in $id with [$($($sub)*)?] $head $fields),
             $($(family!(@row $sub in $id with [] $sub_head $sub_fields),)*)?
@@ -126,7 +126,7 @@ families! {
     String(strings::StringCommand)
     // The command families above are forwarded unchanged to the Raft group that owns their keys.
     Call(calls::CallCommand)
-    // Gateways execute the families below.
+    // The command families below are executed by the gateway, not forwarded unchanged to a Raft group.
     Cluster(cluster::ClusterCommand)
     Connection(connection::ConnectionCommand)
     Keyspace(keyspace::KeyspaceCommand)

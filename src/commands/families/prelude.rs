@@ -3,8 +3,8 @@
 pub(super) use sunstar_base::ClusterVersion;
 
 pub(super) use crate::EventRule::{
-    Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
-    StoreEach, Transfer,
+    ByHandler, ByOptions, Edit, EditOrNoop, Rename, Replace, Silent, StoreEach, StoreOrDelete,
+    StreamAppend, Transfer, TwoEvents,
 };
 pub(super) use crate::ScriptMode::{NotAllowed, Runs, RunsAs, UnknownCommand};
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};
@@ -28,7 +28,7 @@ pub(super) const RM_DELETE: Access = Access::RM.union(Access::DELETE);
 pub(super) const VARIABLE_ACCESS: Access = RW_ACCESS_UPDATE.union(Access::VARIABLE_FLAGS);
 
 pub(super) const NONDETERMINISTIC: CommandTip = CommandTip("nondeterministic_output");
-pub(super) const UNORDERED: CommandTip = CommandTip("nondeterministic_output_order");
+pub(super) const UNORDERED_TIP: CommandTip = CommandTip("nondeterministic_output_order");
 pub(super) const ALL_NODES: CommandTip = CommandTip("request_policy:all_nodes");
 pub(super) const ALL_SHARDS: CommandTip = CommandTip("request_policy:all_shards");
 pub(super) const MULTI_SHARD: CommandTip = CommandTip("request_policy:multi_shard");
@@ -65,7 +65,7 @@ pub(super) const fn counted_keys(position: i32, access: Access) -> KeySpec {
     keys_by_search(Search::Counted, position, access)
 }
 
-/// Specifies the keys that `search` finds from `position` on.
+/// Returns a key specification whose keys are located by the method `search`, from argument `position` on.
 pub(super) const fn keys_by_search(search: Search, position: i32, access: Access) -> KeySpec {
     KeySpec { search, ..KeySpec::range(position, position, access) }
 }

@@ -30,7 +30,7 @@ family! {
             "Waits until a running function was stopped at its limit.")
             { tips: &[ALL_SHARDS, ONE_SUCCEEDED] }
         FUNCTION_LIST("function|list", -2, [NOSCRIPT], Safe, "7.0.0", "Returns information about all libraries.")
-            { synopsis: "[LIBRARYNAME library-name-pattern] [WITHCODE]", tips: &[UNORDERED] }
+            { synopsis: "[LIBRARYNAME library-name-pattern] [WITHCODE]", tips: &[UNORDERED_TIP] }
         FUNCTION_LOAD("function|load", -3, [WRITE DENYOOM NOSCRIPT], Safe, "7.0.0",
             "Stores a library for the whole cluster.")
             { synopsis: "[REPLACE] function-code", tips: &[ALL_SHARDS, ALL_SUCCEEDED] }

@@ -47,11 +47,11 @@ family! {
     BGSAVE("bgsave", -1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0", "Does nothing: every write is durable.")
         { synopsis: "[SCHEDULE]", version: ClusterVersion::FIFTH }
     COMMAND("command", -1, [LOADING STALE], Safe, "2.8.13", "Returns detailed information about all commands.")
-        { topics: Categories::CONNECTION, tips: &[UNORDERED] } [
+        { topics: Categories::CONNECTION, tips: &[UNORDERED_TIP] } [
         COMMAND_COUNT("command|count", 2, [LOADING STALE], Safe, "2.8.13", "Returns a count of commands.") {}
         COMMAND_DOCS("command|docs", -2, [LOADING STALE], Safe, "7.0.0",
             "Returns documentary information about one, multiple or all commands.")
-            { synopsis: "[command-name ...]", tips: &[UNORDERED] }
+            { synopsis: "[command-name ...]", tips: &[UNORDERED_TIP] }
         COMMAND_GETKEYS("command|getkeys", -3, [LOADING STALE], Safe, "2.8.13",
             "Extracts the key names from an arbitrary command.")
             { synopsis: "command [arg ...]" }
@@ -60,10 +60,10 @@ family! {
             { synopsis: "command [arg ...]" }
         COMMAND_INFO("command|info", -2, [LOADING STALE], Safe, "2.8.13",
             "Returns information about one, multiple or all commands.")
-            { synopsis: "[command-name ...]", tips: &[UNORDERED] }
+            { synopsis: "[command-name ...]", tips: &[UNORDERED_TIP] }
         COMMAND_LIST("command|list", -2, [LOADING STALE], Safe, "7.0.0", "Returns a list of command names.")
             { synopsis: "[FILTERBY <filterby: MODULE module-name | ACLCAT category | PATTERN pattern>]",
-              tips: &[UNORDERED] }
+              tips: &[UNORDERED_TIP] }
         COMMAND_HELP("command|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
@@ -137,7 +137,7 @@ family! {
     ]
     MODULE("module", -2, [], Safe, "4.0.0", "A container for module commands.") {} [
         MODULE_LIST("module|list", 2, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "4.0.0", "Returns all loaded modules.")
-            { tips: &[UNORDERED] }
+            { tips: &[UNORDERED_TIP] }
         MODULE_HELP("module|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]

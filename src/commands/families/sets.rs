@@ -10,21 +10,21 @@ family! {
     SCARD("scard", 2, [READONLY FAST], Safe, "1.0.0", "Counts the members.")
         { synopsis: "key", keys: &[first(RO)] }
     SDIFF("sdiff", -2, [READONLY], Safe, "1.0.0", "Lists a difference.")
-        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED_TIP] }
     SDIFFSTORE("sdiffstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores a difference.")
         { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
-          event: Store(set("sdiffstore")) }
+          event: StoreOrDelete(set("sdiffstore")) }
     SINTER("sinter", -2, [READONLY], Safe, "1.0.0", "Lists an intersection.")
-        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED_TIP] }
     SINTERCARD("sintercard", -3, [READONLY], Safe, "7.0.0", "Counts an intersection.")
         { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted_keys(1, RO_ACCESS)] }
     SINTERSTORE("sinterstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores an intersection.")
         { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
-          event: Store(set("sinterstore")) }
+          event: StoreOrDelete(set("sinterstore")) }
     SISMEMBER("sismember", 3, [READONLY FAST], Safe, "1.0.0", "Tests for a member.")
         { synopsis: "key member", keys: &[first(RO)] }
     SMEMBERS("smembers", 2, [READONLY], Safe, "1.0.0", "Lists the members.")
-        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[UNORDERED_TIP] }
     SMISMEMBER("smismember", -3, [READONLY FAST], Safe, "6.2.0", "Tests for several members.")
         { synopsis: "key member ...", keys: &[first(RO_ACCESS)] }
     SMOVE("smove", 4, [WRITE FAST], Safe, "1.0.0", "Moves a member to another set.")
@@ -40,8 +40,8 @@ family! {
     SSCAN("sscan", -3, [READONLY], Safe, "2.8.0", "Lists members in steps.")
         { synopsis: "key cursor [MATCH pattern] [COUNT count]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
     SUNION("sunion", -2, [READONLY], Safe, "1.0.0", "Lists a union.")
-        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED_TIP] }
     SUNIONSTORE("sunionstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores a union.")
         { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
-          event: Store(set("sunionstore")) }
+          event: StoreOrDelete(set("sunionstore")) }
 }

@@ -1,6 +1,6 @@
 //! Commands on sorted sets.
 
-use super::lists::pop_event;
+use super::lists::mpop_event;
 use super::prelude::*;
 
 family! {
@@ -8,7 +8,7 @@ family! {
 
     BZMPOP("bzmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "ZMPOP that waits.")
         { synopsis: "timeout numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted_keys(2, RW_ACCESS_DELETE)],
-          event: ByOptions(pop_event) }
+          event: ByOptions(mpop_event) }
     BZPOPMAX("bzpopmax", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMAX that waits.")
         { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)],
           event: Edit(sorted_set("zpopmax")) }
@@ -17,7 +17,7 @@ family! {
           event: Edit(sorted_set("zpopmin")) }
     ZADD("zadd", -4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds members or sets their scores.")
         { synopsis: "key [condition: NX | XX] [comparison: GT | LT] [CH] [INCR] <data: score member> ...",
-          keys: &[first(RW_UPDATE)], event: ByOptions(add_event) }
+          keys: &[first(RW_UPDATE)], event: ByOptions(zadd_event) }
     ZCARD("zcard", 2, [READONLY FAST], Safe, "1.2.0", "Counts the members.")
         { synopsis: "key", keys: &[first(RO)] }
     ZCOUNT("zcount", 4, [READONLY FAST], Safe, "2.0.0", "Counts a range of scores.")
@@ -26,7 +26,7 @@ family! {
         { synopsis: "numkeys key ... [WITHSCORES]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZDIFFSTORE("zdiffstore", -4, [WRITE DENYOOM], Safe, "6.2.0", "Stores a difference.")
         { synopsis: "destination numkeys key ...", keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)],
-          event: Store(sorted_set("zdiffstore")) }
+          event: StoreOrDelete(sorted_set("zdiffstore")) }
     ZINCRBY("zincrby", 4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds to a score.")
         { synopsis: "key increment member", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(sorted_set("zincr")) }
     ZINTER("zinter", -3, [READONLY], Safe, "6.2.0", "Lists an intersection.")
@@ -36,12 +36,12 @@ family! {
         { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZINTERSTORE("zinterstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores an intersection.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: Store(sorted_set("zinterstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: StoreOrDelete(sorted_set("zinterstore")) }
     ZLEXCOUNT("zlexcount", 4, [READONLY FAST], Safe, "2.8.9", "Counts a range of names.")
         { synopsis: "key min max", keys: &[first(RO_ACCESS)] }
     ZMPOP("zmpop", -4, [WRITE], Safe, "7.0.0", "Pops from the first key that exists.")
         { synopsis: "numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted_keys(1, RW_ACCESS_DELETE)],
-          event: ByOptions(pop_event) }
+          event: ByOptions(mpop_event) }
     ZMSCORE("zmscore", -3, [READONLY FAST], Safe, "6.2.0", "Reads several scores.")
         { synopsis: "key member ...", keys: &[first(RO_ACCESS)] }
     ZPOPMAX("zpopmax", -2, [WRITE FAST], Safe, "5.0.0", "Pops the highest scores.")
@@ -59,7 +59,7 @@ family! {
         { synopsis: "key min max [WITHSCORES] [LIMIT <limit: offset count>]", keys: &[first(RO_ACCESS)] }
     ZRANGESTORE("zrangestore", -5, [WRITE DENYOOM], Safe, "6.2.0", "Stores a range.")
         { synopsis: "dst src min max [sortby: BYSCORE | BYLEX] [REV] [LIMIT <limit: offset count>]",
-          keys: &[first(OW_UPDATE), second(RO_ACCESS)], event: Store(sorted_set("zrangestore")) }
+          keys: &[first(OW_UPDATE), second(RO_ACCESS)], event: StoreOrDelete(sorted_set("zrangestore")) }
     ZRANK("zrank", -3, [READONLY FAST], Safe, "2.0.0", "Finds a member's rank.")
         { synopsis: "key member [WITHSCORE]", keys: &[first(RO_ACCESS)] }
     ZREM("zrem", -3, [WRITE FAST], Safe, "1.2.0", "Removes members.")
@@ -88,10 +88,10 @@ family! {
           keys: &[counted_keys(1, RO_ACCESS)] }
     ZUNIONSTORE("zunionstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores a union.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: Store(sorted_set("zunionstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: StoreOrDelete(sorted_set("zunionstore")) }
 }
 
-fn add_event(args: &[&[u8]]) -> EventRule {
+fn zadd_event(args: &[&[u8]]) -> EventRule {
     let other = args[2..].iter().find(|word| !is_one_of(word, &["NX", "XX", "GT", "LT", "CH"]));
     Edit(sorted_set(if other.is_some_and(|word| is_one_of(word, &["INCR"])) {
         "zincr"

@@ -16,7 +16,7 @@ family! {
     XADD("xadd", -5, [WRITE DENYOOM FAST], Safe, "5.0.0", "Appends an entry.")
         { synopsis: "key [NOMKSTREAM] [condition: KEEPREF | DELREF | ACKED] \
               [trim: <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count]] id \
-              <data: field value> ...", keys: &[first(RW_UPDATE)], event: Append(stream("xadd"), stream("xtrim")),
+              <data: field value> ...", keys: &[first(RW_UPDATE)], event: StreamAppend(stream("xadd"), stream("xtrim")),
           tips: &[NONDETERMINISTIC] }
     XAUTOCLAIM("xautoclaim", -6, [WRITE FAST], Safe, "6.2.0", "Finds idle pending entries, and takes them over.")
         { synopsis: "key group consumer min-idle-time start [COUNT count] [JUSTID]", keys: &[first(RW_DELETE)],

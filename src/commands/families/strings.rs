@@ -19,9 +19,9 @@ family! {
     DELEX("delex", -2, [WRITE FAST REMOVES_KEYS], Safe, "8.4.0", "Deletes a key if its value or digest compares as asked.")
         { synopsis: "key [condition: IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
           keys: &[first(RW_DELETE.union(Access::VARIABLE_FLAGS))], narrower: delex_access,
-          event: Store(generic("del")), version: ClusterVersion::FIFTH }
+          event: StoreOrDelete(generic("del")), version: ClusterVersion::FIFTH }
     DELIFEQ("delifeq", 3, [WRITE FAST REMOVES_KEYS], Safe, "9.0.0", "Deletes a key if it has this value.")
-        { synopsis: "key value", keys: &[first(RM_DELETE)], event: Store(generic("del")),
+        { synopsis: "key value", keys: &[first(RM_DELETE)], event: StoreOrDelete(generic("del")),
           version: ClusterVersion::FIFTH }
     DIGEST("digest", 2, [READONLY FAST], Safe, "8.4.0", "Returns the XXH3 hash of a string.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], version: ClusterVersion::FIFTH }
@@ -29,7 +29,7 @@ family! {
         { synopsis: "key", keys: &[first(RO_ACCESS)] }
     GETDEL("getdel", 2, [WRITE FAST REMOVES_KEYS], Safe, "6.2.0",
         "Returns the string value of a key after deleting the key.")
-        { synopsis: "key", keys: &[first(RW_ACCESS_DELETE)], event: Store(generic("del")) }
+        { synopsis: "key", keys: &[first(RW_ACCESS_DELETE)], event: StoreOrDelete(generic("del")) }
     GETEX("getex", -2, [WRITE FAST], Safe, "6.2.0",
         "Returns the string value of a key after setting its expiration time.")
         { synopsis: "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
@@ -39,7 +39,7 @@ family! {
         { synopsis: "key start end", keys: &[first(RO_ACCESS)] }
     GETSET("getset", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Returns the previous string value of a key after setting it to a new value.")
-        { synopsis: "key value", keys: &[first(RW_ACCESS_UPDATE)], event: Store(string("set")) }
+        { synopsis: "key value", keys: &[first(RW_ACCESS_UPDATE)], event: StoreOrDelete(string("set")) }
     INCR("incr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
         { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
@@ -74,20 +74,20 @@ family! {
     PSETEX("psetex", 4, [WRITE DENYOOM], Safe, "2.6.0",
         "Sets both string value and expiration time in milliseconds of a key. The key is created if it doesn't exist.")
         { synopsis: "key milliseconds value", keys: &[first(OW_UPDATE)],
-          event: Pair(string("set"), generic("expire")) }
+          event: TwoEvents(string("set"), generic("expire")) }
     SET("set", -3, [WRITE DENYOOM], Safe, "1.0.0",
         "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
         { synopsis: "key value [condition: NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \
               [GET] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE_ACCESS)],
-          key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: set_access,
-          event: ByOptions(set_event) }
+          key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: key_access_of_set,
+          event: ByOptions(event_of_set) }
     SETEX("setex", 4, [WRITE DENYOOM], Safe, "2.0.0",
         "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.")
-        { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: Pair(string("set"), generic("expire")) }
+        { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: TwoEvents(string("set"), generic("expire")) }
     SETNX("setnx", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Set the string value of a key only when the key doesn't exist.")
-        { synopsis: "key value", keys: &[first(OW_INSERT)], event: Store(string("set")) }
+        { synopsis: "key value", keys: &[first(OW_INSERT)], event: StoreOrDelete(string("set")) }
     SETRANGE("setrange", 4, [WRITE DENYOOM], Safe, "2.2.0",
         "Overwrites a part of a string value with another by an offset. Creates the key if it doesn't exist.")
         { synopsis: "key offset value", keys: &[first(RW_UPDATE)], event: Edit(string("setrange")) }
@@ -98,46 +98,50 @@ family! {
 }
 
 const EXPIRY_OPTIONS: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
-const COMPARISONS: &[&str] = &["IFEQ", "IFNE", "IFDEQ", "IFDNE"];
+const COMPARE_OPTIONS: &[&str] = &["IFEQ", "IFNE", "IFDEQ", "IFDNE"];
 
 fn has_option(args: &[&[u8]], position: usize, options: &[&str]) -> bool {
     args.iter().skip(position).any(|word| is_one_of(word, options))
 }
 
-fn set_access(args: &[&[u8]]) -> Option<Access> {
+fn key_access_of_set(args: &[&[u8]]) -> Option<Access> {
     (!has_option(args, 3, &["GET"]))
-        .then(|| if has_option(args, 3, COMPARISONS) { RW_UPDATE } else { OW_UPDATE })
+        .then(|| if has_option(args, 3, COMPARE_OPTIONS) { RW_UPDATE } else { OW_UPDATE })
 }
 
 fn delex_access(args: &[&[u8]]) -> Option<Access> {
-    (!has_option(args, 2, COMPARISONS)).then_some(RM_DELETE)
+    (!has_option(args, 2, COMPARE_OPTIONS)).then_some(RM_DELETE)
 }
 
-fn set_event(args: &[&[u8]]) -> EventRule {
+fn event_of_set(args: &[&[u8]]) -> EventRule {
     let mut words = args[3..].iter();
     while let Some(word) = words.next() {
         if is_one_of(word, EXPIRY_OPTIONS) {
-            return Pair(string("set"), generic("expire"));
-        } else if is_one_of(word, COMPARISONS) {
+            return TwoEvents(string("set"), generic("expire"));
+        } else if is_one_of(word, COMPARE_OPTIONS) {
             // Skip the comparison value, which may look like an option.
             words.next();
         }
     }
-    Store(string("set"))
+    StoreOrDelete(string("set"))
 }
 
 fn msetex_event(args: &[&[u8]]) -> EventRule {
     let pairs = Id::MSETEX.command().keys[0].find(args.len(), |at| args[at]).len();
     let expires = has_option(args, 2 + 2 * pairs, EXPIRY_OPTIONS);
-    if expires { Pair(string("set"), generic("expire")) } else { StoreEach(string("set")) }
+    if expires { TwoEvents(string("set"), generic("expire")) } else { StoreEach(string("set")) }
 }
 
 fn increx_event(args: &[&[u8]]) -> EventRule {
     let added = string(if has_option(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
     let always_expires = has_option(args, 2, EXPIRY_OPTIONS) && !has_option(args, 2, &["ENX"]);
-    if always_expires { Pair(added, generic("expire")) } else { EventRule::StoreTtl(added) }
+    if always_expires {
+        TwoEvents(added, generic("expire"))
+    } else {
+        EventRule::StoreWithTtl(added)
+    }
 }
 
 fn getex_event(args: &[&[u8]]) -> EventRule {
-    Store(generic(if has_option(args, 2, EXPIRY_OPTIONS) { "expire" } else { "persist" }))
+    StoreOrDelete(generic(if has_option(args, 2, EXPIRY_OPTIONS) { "expire" } else { "persist" }))
 }

@@ -41,7 +41,7 @@ fn generated_histories_pass_all_checks() {
     assert!(undecided.len() < 10, "not wholly decided: {undecided:?}");
 }
 
-/// Runs all checks, with a low step limit for the search.
+/// Runs all history checkers, with a low step limit for the linearizability search.
 fn run_checks(records: &[Record]) -> [CheckReport; 5] {
     let keys = RecordsByKey::from_records(records);
     [
@@ -166,8 +166,8 @@ fn checks_agree_with_brute_force() {
         let keys = RecordsByKey::from_records(&records);
         let (mut any_order, mut placed_order) = (true, true);
         for (_, records) in keys.iter() {
-            any_order &= BruteForce { records, by_index: false }.has_valid_order();
-            placed_order &= BruteForce { records, by_index: true }.has_valid_order();
+            any_order &= BruteForce { records, checks_log_order: false }.has_valid_order();
+            placed_order &= BruteForce { records, checks_log_order: true }.has_valid_order();
         }
         let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
         assert_eq!(search.is_clean(), any_order, "seed {seed}: {search}\n{}", render(&records));
@@ -185,15 +185,15 @@ fn checks_agree_with_brute_force() {
 /// A brute-force search over the orders of one key's records that respect real time, and optionally log positions.
 struct BruteForce<'a> {
     records: &'a [&'a Record],
-    by_index: bool,
+    checks_log_order: bool,
 }
 
 impl BruteForce<'_> {
     fn has_valid_order(&self) -> bool {
-        self.can_complete(&mut Vec::new(), None)
+        self.can_linearize_rest(&mut Vec::new(), None)
     }
 
-    fn can_complete(&self, done: &mut Vec<usize>, held: Option<&[u8]>) -> bool {
+    fn can_linearize_rest(&self, done: &mut Vec<usize>, held: Option<&[u8]>) -> bool {
         let is_left = |at: &usize| !done.contains(at);
         let left: Vec<usize> = (0..self.records.len()).filter(is_left).collect();
         if left.iter().all(|&at| self.records[at].answer().is_none()) {
@@ -203,7 +203,9 @@ impl BruteForce<'_> {
             let record = self.records[at];
             let may_be_next = left.iter().all(|&other| !self.records[other].precedes(record));
             let is_void = record.answer().is_none() && !record.is_open();
-            if is_void || !may_be_next || self.by_index && !self.respects_log_order(done, &left, at)
+            if is_void
+                || !may_be_next
+                || self.checks_log_order && !self.respects_log_order(done, &left, at)
             {
                 return false;
             }
@@ -215,13 +217,13 @@ impl BruteForce<'_> {
             let mut after = held.map(<[u8]>::to_vec);
             execution.change.apply(&mut after);
             done.push(at);
-            let exists = self.can_complete(done, after.as_deref());
+            let exists = self.can_linearize_rest(done, after.as_deref());
             done.pop();
             exists
         })
     }
 
-    /// Whether record `at` is next by log position, with no unknown write between two adjacent positions.
+    /// Whether record `at` is next in log order, with no write of unknown outcome between adjacent log positions.
     fn respects_log_order(&self, done: &[usize], left: &[usize], at: usize) -> bool {
         let rank = |at: usize| {
             let record = self.records[at];

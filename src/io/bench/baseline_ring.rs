@@ -24,11 +24,11 @@ pub struct BaselineRing {
     /// the kernel writes to it.
     buffer_pool: Vec<Page>,
     /// The wrapping count of receive buffers provided to the kernel.
-    pool_tail: u16,
+    buffer_pool_tail: u16,
     /// The log's file and its length.
     log: Option<(File, u64)>,
     log_offset: u64,
-    /// Write `n` uses slot `n % WRITES_MAX`.
+    /// The buffers of the log writes in flight. Write number `n` uses entry `n % WRITES_MAX`.
     write_slots: [WriteSlot; Self::WRITES_MAX],
     /// The number of operations whose final completion has not been consumed.
     pending_operations: usize,
@@ -39,9 +39,9 @@ pub struct BaselineRing {
 #[derive(Clone, Debug, Default)]
 pub struct SocketBuffers {
     /// Received bytes; the ring appends, the caller removes.
-    pub inbox: Vec<u8>,
+    pub received: Vec<u8>,
     /// Bytes to be sent; the caller appends, the ring removes.
-    pub outbox: Vec<u8>,
+    pub unsent: Vec<u8>,
 }
 
 /// A ring's cumulative operation counters.
@@ -104,7 +104,7 @@ impl BaselineRing {
                 .build(QUEUE_SIZE)?,
             connections: sockets.into_iter().map(connection).collect(),
             buffer_pool: vec![Page([0; PAGE_BYTES]); 1 + usize::from(BUFFER_COUNT) * BUFFER_PAGES],
-            pool_tail: 0,
+            buffer_pool_tail: 0,
             log,
             log_offset: 0,
             write_slots: Default::default(),
@@ -123,8 +123,8 @@ impl BaselineRing {
         self.counts
     }
 
-    /// Sends the outboxes, writes `record` to the log, and waits for `events` receives or completed writes, at
-    /// most for `timeout`. Returns whether all connections are still open.
+    /// Sends each socket's pending output, writes `record` to the log, and waits for `events` receives or completed
+    /// writes, at most for `timeout`. Returns whether all connections are still open.
     ///
     /// # Errors
     /// If the ring or the disk fails.
@@ -142,7 +142,7 @@ impl BaselineRing {
         for (number, mailbox) in mailboxes.iter_mut().enumerate() {
             self.arm_receive(number)?;
             // Wait for one more completion per send, because sends usually complete immediately.
-            events += usize::from(self.maybe_send(number, &mut mailbox.outbox)?);
+            events += usize::from(self.maybe_send(number, &mut mailbox.unsent)?);
         }
         if let Some(record) = record {
             self.write(record)?;
@@ -154,7 +154,7 @@ impl BaselineRing {
             let number = usize::try_from(completion.user_data() / OP_KINDS).expect("was a usize");
             match completion.user_data() % OP_KINDS {
                 OP_RECEIVE => {
-                    open &= self.on_receive(number, &completion, &mut mailboxes[number].inbox);
+                    open &= self.on_receive(number, &completion, &mut mailboxes[number].received);
                 }
                 OP_SEND => open &= self.complete_send(number, completion.result()),
                 _ => self.complete_write(number, completion.result())?,
@@ -290,14 +290,14 @@ impl BaselineRing {
         let entries = self.buffer_pool.as_mut_ptr().cast::<BufRingEntry>();
         // SAFETY: the entry lies in the first page. With `DEFER_TASKRUN` the kernel reads that page only while
         // this thread is in `enter`.
-        let entry = unsafe { &mut *entries.add(usize::from(self.pool_tail % BUFFER_COUNT)) };
+        let entry = unsafe { &mut *entries.add(usize::from(self.buffer_pool_tail % BUFFER_COUNT)) };
         entry.set_addr(address);
         entry.set_len(u32::try_from(BUFFER_PAGES * PAGE_BYTES).expect("a few pages"));
         entry.set_bid(buffer);
-        self.pool_tail = self.pool_tail.wrapping_add(1);
+        self.buffer_pool_tail = self.buffer_pool_tail.wrapping_add(1);
         // SAFETY: the tail is an aligned field of the first entry, and only this thread writes it.
         let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(entries).cast_mut()) };
-        tail.store(self.pool_tail, Ordering::Release);
+        tail.store(self.buffer_pool_tail, Ordering::Release);
     }
 
     fn buffer(&mut self, buffer: u16) -> *mut u8 {

@@ -47,7 +47,7 @@ pub enum DataDirError {
         /// The data directory.
         path: PathBuf,
     },
-    /// Neither slot of the superblock can be read.
+    /// Neither of the superblock's two copies can be read.
     #[error(
         "the superblock of `{}` cannot be used: {source}. If both copies are damaged, this \
          node's data is lost: keep the directory aside, start the node without it, and let it in anew \
@@ -60,7 +60,7 @@ pub enum DataDirError {
         /// What is wrong with the superblock.
         source: SuperblockError,
     },
-    /// The directory was written by an earlier release, which stored all lanes of a group on one core.
+    /// The directory was written by an earlier release, which stored all lanes (parallel Raft logs) of a group on one core.
     #[error(
         "the data directory `{}` was written when all lanes of a group were kept on one core, and has some of \
          {group}: start the version that wrote it, have {group} give its slots away (`sunstar ctl leave {group} \
@@ -209,7 +209,7 @@ pub enum DataDirError {
         setting: &'static str,
         /// The setting's value at the first start.
         found: u64,
-        /// The setting's value now.
+        /// The setting's value in the current configuration.
         expected: u64,
     },
 }

@@ -60,13 +60,13 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), DataDirError> {
 
 /// Replaces the file `name` in `directory` atomically and durably.
 pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
-    replace_unsynced(directory, name, bytes)?;
+    replace_without_dir_sync(directory, name, bytes)?;
     sync_directory(directory)
 }
 
 /// Replaces the file `name` atomically without syncing the directory, so a crash may restore the old one. On error, the
 /// old file is unchanged and the temporary file is removed.
-pub(crate) fn replace_unsynced(
+pub(crate) fn replace_without_dir_sync(
     directory: &Path,
     name: &str,
     bytes: &[u8],

@@ -13,7 +13,7 @@ use sunstar_wal::{BLOCK, Superblock};
 
 use super::error::{DataDirError, io_error};
 use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
-use super::layout::{DirLayout, holds_log};
+use super::layout::{DirLayout, has_log_data};
 use super::rival::check_no_rival;
 use crate::config::NodeConfig;
 
@@ -53,7 +53,7 @@ impl LockedDir {
         self.superblock.is_some()
     }
 
-    /// Formats the directory if it is empty. Removes what an interrupted change of layout left behind.
+    /// Formats the directory if it is empty. Removes files left by an interrupted change of core count or segment size.
     ///
     /// # Errors
     /// If the directory belongs to a different cluster than the one in `config`, or the file system fails.
@@ -136,7 +136,7 @@ impl DataDir {
 
     /// Returns the number of cores that the directory's logs were written for.
     pub(crate) fn core_count(&self) -> u16 {
-        self.superblock.cores
+        self.superblock.core_count
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
@@ -159,13 +159,13 @@ impl DataDir {
         Ok(())
     }
 
-    /// Removes all layouts but the one that the superblock names.
+    /// Removes every layout (set of per-core directories) except the one that the superblock refers to.
     ///
     /// # Errors
     /// If the superblock's layout is incomplete, or the file system fails.
     pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
         let layout = self.layout();
-        layout.check(self.core_count())?;
+        layout.check_core_dirs(self.core_count())?;
         layout.remove_other_layouts()
     }
 }
@@ -185,7 +185,7 @@ fn lock(data_dir: &Path) -> Result<File, DataDirError> {
 fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirError> {
     let path = config.data_dir.join(SUPERBLOCK_FILE);
     let Some(mut bytes) = read_if_exists(&path, fs::read)? else {
-        return if holds_log(&config.data_dir)? {
+        return if has_log_data(&config.data_dir)? {
             Err(DataDirError::SuperblockMissing { path: config.data_dir.clone() })
         } else {
             Ok(None)
@@ -212,7 +212,7 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
         let (found, expected) = (found.node, config.node);
         return Err(DataDirError::OtherNode { path: path(), found, expected });
     }
-    match (found.initial_groups, config.initial_groups) {
+    match (found.initial_group_count, config.initial_groups) {
         (found, expected) if found == expected => {}
         (0, _) => return Err(DataDirError::NotInitialNode { path: path() }),
         (_, 0) => return Err(DataDirError::JoinOnInitialNode { path: path() }),
@@ -239,8 +239,8 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         cluster: config.cluster,
         node: config.node,
         incarnation: Incarnation(random_nonzero()?),
-        cores: config.core_count(),
-        initial_groups: config.initial_groups,
+        core_count: config.core_count(),
+        initial_group_count: config.initial_groups,
         segment_bytes: config.segment_bytes,
         generation: layout.number(),
         log_seed: random_nonzero()?,
@@ -249,7 +249,7 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
     write_superblock(&config.data_dir, superblock)
 }
 
-/// Replaces both slots of the superblock, and returns the second, which is the newer one.
+/// Overwrites both copies of the superblock, and returns the second, which has the higher sequence number.
 fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, DataDirError> {
     let first = Superblock { sequence: before.sequence + 1, ..before };
     let second = Superblock { sequence: before.sequence + 2, ..before };

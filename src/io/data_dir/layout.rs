@@ -34,8 +34,8 @@ impl DirLayout {
         self.number
     }
 
-    /// The layout that replaces this one at the next change.
-    pub(crate) fn next(&self) -> Self {
+    /// Returns the next generation of core directories, used when the core count or segment size changes.
+    pub(crate) fn next_generation(&self) -> Self {
         Self { data_dir: self.data_dir.clone(), number: self.number + 1 }
     }
 
@@ -55,14 +55,14 @@ impl DirLayout {
     ///
     /// # Errors
     /// If a directory is missing. Other layouts must not be removed in that case.
-    pub(crate) fn check(&self, cores: u16) -> Result<(), DataDirError> {
+    pub(crate) fn check_core_dirs(&self, cores: u16) -> Result<(), DataDirError> {
         match (0..cores).map(|core| self.core_dir(core)).find(|path| !path.is_dir()) {
             Some(path) => Err(DataDirError::CoreMissing { path }),
             None => Ok(()),
         }
     }
 
-    /// Removes all other layouts. Each is renamed first, so a crash leaves no partial layout.
+    /// Removes all other generations of core directories. Each is renamed first, so a crash leaves no partial one.
     ///
     /// # Errors
     /// If the file system fails.
@@ -73,7 +73,7 @@ impl DirLayout {
         }
         let mut obsolete = Vec::new();
         for path in others {
-            let old = path.with_extension(OLD_EXTENSION);
+            let old = path.with_extension(OBSOLETE_DIR_EXTENSION);
             if path != old {
                 tracing::info!(path = %path.display(), "removing a layout that does not count");
                 fs::rename(&path, &old).map_err(io_error("rename", &path))?;
@@ -90,7 +90,7 @@ impl DirLayout {
     fn other_layout_dirs(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let ours = self.root();
         let is_other = |path: &PathBuf| {
-            // Keep `.old` directories of the active layout: the operator renamed those, not the server.
+            // Keep `.old` directories of the active generation: the operator renamed those, not the server.
             let is_obsolete = dir_kind(path) == Some(DirKind::Obsolete);
             let first_name = if is_obsolete { path.with_extension("") } else { path.clone() };
             match dir_kind(&first_name) {
@@ -103,22 +103,22 @@ impl DirLayout {
     }
 }
 
-/// Returns the parent of the cores' directories in layout number `layout`.
+/// Returns the directory that contains generation `layout` of the per-core directories.
 pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
     DirLayout::new(data_dir, layout).root()
 }
 
-/// Returns whether any core directory in any layout is non-empty.
+/// Returns whether `data_dir` holds log data: a non-empty core directory of any generation.
 ///
 /// # Errors
 /// If the file system fails.
-pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
+pub(crate) fn has_log_data(data_dir: &Path) -> Result<bool, DataDirError> {
     for path in list_subdirs(data_dir)? {
         let has_log = match dir_kind(&path) {
             Some(DirKind::Core) => {
                 fs::read_dir(&path).map_err(io_error("list", &path))?.next().is_some()
             }
-            Some(DirKind::Layout) => holds_log(&path)?,
+            Some(DirKind::Layout) => has_log_data(&path)?,
             Some(DirKind::Obsolete) | None => false,
         };
         if has_log {
@@ -158,7 +158,7 @@ fn list_subdirs(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
 
 const CORE_PREFIX: &str = "core-";
 const LAYOUT_PREFIX: &str = "layout-";
-const OLD_EXTENSION: &str = "old";
+const OBSOLETE_DIR_EXTENSION: &str = "old";
 
 #[cfg(test)]
 mod tests {
@@ -197,10 +197,10 @@ mod tests {
     fn check_requires_every_core_directory() {
         let directory = create_dirs(&ALL_DIRS);
         let layout = |number| DirLayout::new(directory.path(), number);
-        layout(0).check(2).expect("both are there");
-        let error = layout(0).check(3).expect_err("the third is not");
+        layout(0).check_core_dirs(2).expect("both are there");
+        let error = layout(0).check_core_dirs(3).expect_err("the third is not");
         assert!(error.to_string().contains("core-2"), "{error}");
-        layout(3).check(1).expect_err("never made");
+        layout(3).check_core_dirs(1).expect_err("never made");
     }
 
     #[test]
@@ -212,7 +212,7 @@ mod tests {
             (&["core-0.old/segment-0.log"], false),
         ] {
             let directory = create_dirs(paths);
-            assert_eq!(holds_log(directory.path()).expect("listed"), expected, "{paths:?}");
+            assert_eq!(has_log_data(directory.path()).expect("listed"), expected, "{paths:?}");
         }
     }
 }

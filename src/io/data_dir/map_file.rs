@@ -78,7 +78,7 @@ impl StoredMap {
     ///
     /// # Errors
     /// If the map belongs to another cluster.
-    fn verify(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
+    fn verify_cluster(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
         if self.cluster == cluster {
             return Ok(self.map);
         }
@@ -95,7 +95,7 @@ pub(crate) fn load_map(
     data_dir: &Path,
     cluster: ClusterId,
 ) -> Result<Option<ShardMap>, DataDirError> {
-    StoredMap::read(data_dir)?.map(|stored| stored.verify(cluster, data_dir)).transpose()
+    StoredMap::read(data_dir)?.map(|stored| stored.verify_cluster(cluster, data_dir)).transpose()
 }
 
 /// The map to start with: the stored one, unless `given` is newer.

@@ -1,4 +1,4 @@
-//! `<data>/peers`: the accepted incarnation of each other node, one line each.
+//! `<data>/peers`: the accepted incarnation (data directory ID) of each other node, one line each.
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::path::Path;
 use sunstar_peering::{Incarnations, Storage};
 
 use super::error::{DataDirError, io_error};
-use super::files::{read_if_exists, replace_unsynced, sync_directory};
+use super::files::{read_if_exists, replace_without_dir_sync, sync_directory};
 use crate::system::{die, is_disk_full};
 
 const FILE_NAME: &str = "peers";
@@ -25,7 +25,7 @@ impl PeersFile<'_> {
 
 impl Storage for PeersFile<'_> {
     fn store(&mut self, text: &str) -> bool {
-        let written = match replace_unsynced(self.0, FILE_NAME, text.as_bytes()) {
+        let written = match replace_without_dir_sync(self.0, FILE_NAME, text.as_bytes()) {
             // A full disk is harmless before the rename, because the old file is unchanged.
             Err(DataDirError::Io { source, .. }) if is_disk_full(&source) => return false,
             put => put.and_then(|()| sync_directory(self.0)),

@@ -15,7 +15,7 @@ pub(crate) struct RecoveryProgress {
     core_count: usize,
     loaded_cores: AtomicUsize,
     recovered_cores: AtomicUsize,
-    core_replays: Vec<CoreReplay>,
+    replay_by_core: Vec<CoreReplay>,
     /// The number of cores that have nothing to recover and are creating their first segment.
     initializing_cores: AtomicUsize,
     /// The total bytes that recovery must read or rewrite, as far as known yet.
@@ -31,20 +31,20 @@ struct CoreReplay {
 }
 
 /// The share of recovery progress attributed to reading the disk. The rest is for applying the log.
-const READING_PERCENT: u64 = 20;
+const READ_PHASE_PERCENT: u64 = 20;
 
 impl RecoveryProgress {
     pub(crate) fn new(core_count: usize) -> Self {
-        let core_replays = (0..core_count).map(|_| CoreReplay::default()).collect();
-        Self { core_count, core_replays, ..Self::default() }
+        let replay_by_core = (0..core_count).map(|_| CoreReplay::default()).collect();
+        Self { core_count, replay_by_core, ..Self::default() }
     }
 
     /// Adds `bytes` to the total that recovery must read or write.
-    pub(crate) fn add_expected(&self, bytes: u64) {
+    pub(crate) fn add_total_bytes(&self, bytes: u64) {
         self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn advance(&self, bytes: u64) {
+    pub(crate) fn add_done_bytes(&self, bytes: u64) {
         self.done_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -57,12 +57,12 @@ impl RecoveryProgress {
     }
 
     /// Records that a core has read its files and reported how many entries it must apply.
-    pub(crate) fn core_loaded(&self) {
+    pub(crate) fn mark_core_loaded(&self) {
         self.loaded_cores.fetch_add(1, Ordering::SeqCst);
     }
 
     pub(crate) fn record_replay(&self, core: CoreId, replay: ReplayProgress) {
-        let known = &self.core_replays[usize::from(core.0)];
+        let known = &self.replay_by_core[usize::from(core.0)];
         known.total_entries.store(replay.entries, Ordering::SeqCst);
         known.entries_left.store(replay.rest, Ordering::SeqCst);
         known.blocks_commands.store(replay.blocks_commands, Ordering::SeqCst);
@@ -70,16 +70,16 @@ impl RecoveryProgress {
 
     /// Entries that the loaded cores have not applied.
     pub(crate) fn entries_left(&self) -> u64 {
-        self.core_replays.iter().map(|core| core.entries_left.load(Ordering::SeqCst)).sum()
+        self.replay_by_core.iter().map(|core| core.entries_left.load(Ordering::SeqCst)).sum()
     }
 
     fn total_entries(&self) -> u64 {
-        self.core_replays.iter().map(|core| core.total_entries.load(Ordering::SeqCst)).sum()
+        self.replay_by_core.iter().map(|core| core.total_entries.load(Ordering::SeqCst)).sum()
     }
 
     /// Whether a group that this node leads has entries left to apply, so that its commands wait.
     pub(crate) fn blocks_commands(&self) -> bool {
-        self.core_replays.iter().any(|core| core.blocks_commands.load(Ordering::SeqCst))
+        self.replay_by_core.iter().any(|core| core.blocks_commands.load(Ordering::SeqCst))
     }
 
     /// Whether a core is creating its first log segment, which means there is nothing to recover.
@@ -88,21 +88,21 @@ impl RecoveryProgress {
     }
 
     /// The recovery's progress in percent, roughly, for Redis clients.
-    pub(crate) fn percent(&self) -> u8 {
+    pub(crate) fn percent_done(&self) -> u8 {
         let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
         let percent = if self.is_loaded() {
-            let rest = 100 - READING_PERCENT;
+            let rest = 100 - READ_PHASE_PERCENT;
             100 - share(rest, self.entries_left(), self.total_entries())
         } else {
             let [done, all] =
                 [&self.done_bytes, &self.total_bytes].map(|it| it.load(Ordering::Relaxed));
-            share(READING_PERCENT, done, all)
+            share(READ_PHASE_PERCENT, done, all)
         };
         u8::try_from(percent).expect("at most 100")
     }
 
     /// Notes that a core has recovered. Returns whether it was the last one.
-    pub(crate) fn core_recovered(&self) -> bool {
+    pub(crate) fn mark_core_recovered(&self) -> bool {
         self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.core_count
     }
 
@@ -115,7 +115,7 @@ impl RecoveryProgress {
         self.loaded_cores.load(Ordering::SeqCst) == self.core_count
     }
 
-    /// Whether no core is loaded yet, so that none serves.
+    /// Whether all cores are still reading their snapshots and logs, so that none serves requests yet.
     pub(crate) fn no_core_loaded(&self) -> bool {
         self.loaded_cores.load(Ordering::SeqCst) == 0
     }
@@ -215,24 +215,24 @@ mod tests {
         let progress = RecoveryProgress::new(4);
         let text = |seconds| progress.report(Micros::from_secs(seconds)).to_string();
         assert_eq!(text(0), "recovering: 0 of 4 cores, 0 of 0 MB, 0 MB/s");
-        progress.add_expected(2_048 * MB);
-        progress.advance(512 * MB);
-        progress.core_loaded();
-        assert!(!progress.core_recovered());
-        assert_eq!(progress.percent(), 5);
+        progress.add_total_bytes(2_048 * MB);
+        progress.add_done_bytes(512 * MB);
+        progress.mark_core_loaded();
+        assert!(!progress.mark_core_recovered());
+        assert_eq!(progress.percent_done(), 5);
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
-        progress.advance(1_536 * MB);
+        progress.add_done_bytes(1_536 * MB);
         let mut replay = ReplayProgress::default();
         (replay.entries, replay.rest) = (80, 60);
         progress.record_replay(CoreId(3), replay);
-        (0..3).for_each(|_| progress.core_loaded());
+        (0..3).for_each(|_| progress.mark_core_loaded());
         assert_eq!(text(7), "recovering: applied 20 of 80 log entries");
-        assert!(progress.is_loaded() && progress.percent() == 40);
-        assert!(!progress.core_recovered() && !progress.core_recovered());
+        assert!(progress.is_loaded() && progress.percent_done() == 40);
+        assert!(!progress.mark_core_recovered() && !progress.mark_core_recovered());
         assert!(!progress.is_recovered());
         replay.rest = 0;
         progress.record_replay(CoreId(3), replay);
-        assert!(progress.core_recovered() && progress.is_recovered());
+        assert!(progress.mark_core_recovered() && progress.is_recovered());
         assert_eq!(text(8), "recovering: 4 of 4 cores, 2048 of 2048 MB, 256 MB/s, 0 s left");
     }
 }

@@ -47,9 +47,9 @@ impl ReadAhead {
     pub(super) fn start(files: Vec<PathBuf>, bytes_max: usize, durably: bool) -> io::Result<Self> {
         assert!(bytes_max > 0 && bytes_max.is_multiple_of(BLOCK), "{bytes_max}");
         let (filled_chunks, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
-        let (recycler, free_buffers) = mpsc::channel();
+        let (buffer_recycler, free_buffers) = mpsc::channel();
         threads::spawn("read-ahead", move || {
-            let reader = ChunkReader { bytes_max, filled_chunks, free_buffers, recycler };
+            let reader = ChunkReader { bytes_max, filled_chunks, free_buffers, buffer_recycler };
             let read = files.iter().try_for_each(|path| reader.read(path, durably));
             if let Err(StopReason::Failed(error)) = read {
                 // The receiver has been dropped if recovery was aborted.
@@ -93,13 +93,13 @@ impl Drop for Chunk {
     }
 }
 
-/// The reading thread's end of a `ReadAhead`.
+/// The background half of a `ReadAhead`, which reads files into buffers and sends them to the consumer.
 struct ChunkReader {
     /// The maximum chunk size in bytes; a multiple of the block size.
     bytes_max: usize,
     filled_chunks: SyncSender<io::Result<Chunk>>,
     free_buffers: Receiver<BlockMemory>,
-    recycler: Sender<BlockMemory>,
+    buffer_recycler: Sender<BlockMemory>,
 }
 
 enum StopReason {
@@ -131,7 +131,7 @@ impl ChunkReader {
             memory.ensure_len(whole);
             read_exact_aligned(&mut memory[..whole], &mut file, length)?;
             remaining -= length;
-            let buffer_recycler = self.recycler.clone();
+            let buffer_recycler = self.buffer_recycler.clone();
             let content = Chunk { memory, length, is_last: remaining == 0, buffer_recycler };
             self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
             if remaining == 0 {

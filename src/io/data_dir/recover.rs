@@ -34,8 +34,8 @@ pub(crate) struct RecoveredFiles {
     pub(crate) stats: ReadStats,
 }
 
-/// The bytes of log payloads kept in memory after the first pass. The remaining payloads are read again when they are
-/// applied.
+/// The bytes of log payloads kept in memory after recovery has scanned the log. The remaining payloads are read again
+/// when they are applied.
 const CACHED_PAYLOAD_BYTES: u64 = 8 << 20;
 
 const SNAPSHOT_CHUNK_BYTES: usize = 8 << 20;
@@ -54,7 +54,7 @@ pub(crate) struct ReadStats {
 ///
 /// # Errors
 /// If a file cannot be read or the log is damaged.
-pub(crate) fn recover(
+pub(crate) fn recover_core_files(
     directory: &Path,
     log: LogConfig,
     progress: &RecoveryProgress,
@@ -66,7 +66,7 @@ pub(crate) fn recover(
     let mut snapshots = Vec::new();
     for (&group, &index) in &listed.snapshots {
         let path = directory.join(snapshot_name(group, index));
-        progress.add_expected(fs::metadata(&path).map_err(io_error(&path))?.len());
+        progress.add_total_bytes(fs::metadata(&path).map_err(io_error(&path))?.len());
         snapshots.push((group, index, path));
     }
     let segments = listed.segments;
@@ -101,7 +101,7 @@ impl RecoveredFiles {
             let mut last = false;
             while !last {
                 let chunk = files.next().map_err(io_error(path)).map_err(unread)?;
-                progress.advance(chunk.len() as u64);
+                progress.add_done_bytes(chunk.len() as u64);
                 self.stats.bytes += chunk.len() as u64;
                 last = chunk.is_last;
                 let started_at = clock.now();
@@ -134,7 +134,7 @@ fn copy_damaged_snapshot(path: &Path, error: &SnapshotError) -> Result<(), Recov
     let aside = path.with_extension("snap.damaged");
     let copy_note = match fs::copy(path, &aside) {
         Err(full) if is_disk_full(&full) => {
-            // A partial copy is useless, and the new snapshot needs the disk space.
+            // Remove the partial copy of the damaged snapshot, because its replacement needs the disk space.
             let _ = fs::remove_file(&aside);
             "no copy: the disk is full".to_owned()
         }
@@ -164,9 +164,9 @@ pub(crate) fn read_log(
     }
     let mut recovery = Recovery::with_end_mark(config, &mark).with_payload_budget(budget);
     let mut stats = ReadStats::default();
-    feed_segments(directory, segments, &mut recovery, progress, &mut stats)?;
+    recover_segments(directory, segments, &mut recovery, progress, &mut stats)?;
     if let Some(mut second) = recovery.salvage_pass() {
-        feed_segments(directory, segments, &mut second, progress, &mut stats)?;
+        recover_segments(directory, segments, &mut second, progress, &mut stats)?;
         recovery = second;
     }
     let log = recovery.finish().map_err(log_error)?;
@@ -178,7 +178,7 @@ pub(crate) fn read_log(
 }
 
 /// Reads the segments in the log's order, and feeds them to `recovery`.
-fn feed_segments(
+fn recover_segments(
     directory: &Path,
     segments: &[SegmentId],
     recovery: &mut Recovery,
@@ -193,7 +193,7 @@ fn feed_segments(
         let (head, length) = read_first_block(&path)?;
         let order = recovery.inspect_header(segment, &head).map_err(log_error)?;
         ordered.insert((order.unwrap_or(u64::MAX), segment, path));
-        progress.add_expected(length);
+        progress.add_total_bytes(length);
         longest = longest.max(usize::try_from(length).expect("a file that fits memory"));
     }
     let clock = Clock::start();
@@ -204,7 +204,7 @@ fn feed_segments(
         .map_err(io_error(directory))?;
     for (_, segment, path) in &ordered {
         let content = files.next().map_err(io_error(path))?;
-        progress.advance(content.len() as u64);
+        progress.add_done_bytes(content.len() as u64);
         stats.bytes += content.len() as u64;
         let started_at = clock.now();
         recovery.feed_segment(*segment, &content).map_err(log_error)?;
@@ -216,7 +216,7 @@ fn feed_segments(
 
 #[derive(Default)]
 pub(crate) struct DirListing {
-    /// The segments, ascending.
+    /// The IDs of the log segment files in the directory, ascending.
     pub(crate) segments: Vec<SegmentId>,
     /// The index of each group's newest snapshot.
     pub(crate) snapshots: VecMap<GroupId, Index>,

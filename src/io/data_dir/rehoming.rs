@@ -40,7 +40,7 @@ use crate::disk::snapshot_name;
 ///
 /// # Errors
 /// If the logs are unreadable, the disk is too full, or the file system fails. No data is lost.
-pub(crate) fn migrate(
+pub(crate) fn migrate_layout(
     config: &NodeConfig,
     mut data_dir: DataDir,
     progress: &RecoveryProgress,
@@ -65,13 +65,13 @@ pub(crate) fn migrate(
         "the groups' logs are written anew for other cores or segments"
     );
     let migration = LayoutMigration::plan(config, &data_dir, progress)?;
-    progress.add_expected(migration.check_disk_space(&data_dir)?);
+    progress.add_total_bytes(migration.check_disk_space(&data_dir)?);
     if let Err(error) = migration.write(progress) {
-        // Free the partial layout's disk space. If this fails, the next start removes it.
+        // Remove the partly written core directories to free disk space. If this fails, the next start removes them.
         let _ = data_dir.discard_other_layouts();
         return Err(error);
     }
-    // If the switch fails, either the old or the new layout may be active, so neither is removed.
+    // If writing the superblock fails, either the old or the new core directories may be active, so keep both.
     data_dir.switch_superblock(migration.superblock)?;
     data_dir.discard_other_layouts()?;
     tracing::info!(node = %config.node, groups = migration.group_count(), "the groups are at home");
@@ -85,7 +85,7 @@ fn layout_matches(config: &NodeConfig, data_dir: &DataDir) -> bool {
 struct LayoutMigration {
     /// The new superblock. Its sequence number is assigned when it is stored.
     superblock: Superblock,
-    /// The layout that the new superblock names.
+    /// The new generation of per-core directories, to which the new superblock refers.
     layout: DirLayout,
     /// The contents of each core's new directory, by core.
     core_dirs: Vec<NewCoreDir>,
@@ -104,7 +104,7 @@ struct OldCoreDir {
     /// The newest snapshot of each group: its path and its file name.
     snapshots: Vec<(GroupId, PathBuf, String)>,
     /// Whether damage to the log may also have lost data of groups that have no readable record in it.
-    has_unattributed_loss: bool,
+    may_have_lost_groups: bool,
 }
 
 impl LayoutMigration {
@@ -114,10 +114,10 @@ impl LayoutMigration {
         data_dir: &DataDir,
         progress: &RecoveryProgress,
     ) -> Result<Self, LoadError> {
-        let layout = data_dir.layout().next();
+        let layout = data_dir.layout().next_generation();
         let superblock = Superblock {
             generation: layout.number(),
-            cores: config.core_count(),
+            core_count: config.core_count(),
             segment_bytes: config.segment_bytes,
             log_seed: random_nonzero()?,
             ..data_dir.superblock()
@@ -127,10 +127,11 @@ impl LayoutMigration {
         let mut core_dirs: Vec<NewCoreDir> = (0..config.core_count()).map(empty).collect();
         let home_core = |group| usize::from(ShardMap::home_core(group, config.core_count()).0);
         for core in (0..data_dir.core_count()).map(CoreId) {
-            let found = read_core(data_dir, core, progress);
+            let found = read_core_dir(data_dir, core, progress);
             let mut found = found.map_err(|source| LoadError::RecoverFiles { core, source })?;
-            if found.has_unattributed_loss {
-                found.add_unrecorded_groups(config, |group| is_home_core(group, data_dir, core));
+            if found.may_have_lost_groups {
+                found
+                    .add_unrecorded_groups(config, |group| is_group_on_core(group, data_dir, core));
             }
             for (group, group_log) in found.groups {
                 core_dirs[home_core(group)].groups.insert(group, group_log);
@@ -146,7 +147,7 @@ impl LayoutMigration {
         self.core_dirs.iter().map(|dir| dir.groups.len()).sum()
     }
 
-    /// Returns how many bytes the new layout takes, if it fits on the disk beside the old one.
+    /// Returns the size in bytes of the rewritten logs, or an error if they do not fit on disk beside the old ones.
     fn check_disk_space(&self, data_dir: &DataDir) -> Result<u64, LoadError> {
         let path = data_dir.path();
         let segments: u64 = self.core_dirs.iter().map(NewCoreDir::segment_count).sum();
@@ -186,16 +187,17 @@ impl NewCoreDir {
     }
 
     fn segment_count(&self) -> u64 {
-        self.log_rewrite_steps().filter(|step| matches!(step, BuildStep::Create(_))).count() as u64
+        self.log_rewrite_steps().filter(|step| matches!(step, BuildStep::CreateSegment(_))).count()
+            as u64
     }
 
     fn write(&self, progress: &RecoveryProgress) -> Result<(), DataDirError> {
         create_directory(&self.directory)?;
         for step in self.log_rewrite_steps() {
             match step {
-                BuildStep::Create(segment) => {
+                BuildStep::CreateSegment(segment) => {
                     create_segment(&self.directory, segment, self.log_config.segment_bytes)?;
-                    progress.advance(self.log_config.segment_bytes);
+                    progress.add_done_bytes(self.log_config.segment_bytes);
                 }
                 BuildStep::Write(write) => {
                     write_durably(&self.directory, write.segment, write.offset, &write.bytes)?;
@@ -209,7 +211,7 @@ impl NewCoreDir {
     }
 }
 
-fn read_core(
+fn read_core_dir(
     data_dir: &DataDir,
     core: CoreId,
     progress: &RecoveryProgress,
@@ -219,19 +221,19 @@ fn read_core(
     let log = data_dir.superblock().log_config(core);
     let (log, _) = read_log(&directory, &listed.segments, log, PayloadBudget::default(), progress)?;
     // A core ignores the records of groups that are assigned to another core.
-    let is_ours = |group: GroupId| is_home_core(group, data_dir, core);
-    let (mut groups, has_unattributed_loss) = (log.groups, log.has_unknown_loss);
+    let is_ours = |group: GroupId| is_group_on_core(group, data_dir, core);
+    let (mut groups, may_have_lost_groups) = (log.groups, log.has_unknown_loss);
     groups.retain(|&group, _| is_ours(group));
     let newest = listed.snapshots.into_iter().filter(|&(group, _)| is_ours(group));
     let named = newest.map(|(group, index)| {
         let name = snapshot_name(group, index);
         (group, directory.join(&name), name)
     });
-    Ok(OldCoreDir { groups, snapshots: named.collect(), has_unattributed_loss })
+    Ok(OldCoreDir { groups, snapshots: named.collect(), may_have_lost_groups })
 }
 
-/// Whether `group` is assigned to `core` in the active layout.
-fn is_home_core(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
+/// Whether `group` is assigned to `core`, given the core count that `data_dir` was written for.
+fn is_group_on_core(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
     ShardMap::home_core(group, data_dir.core_count()) == core
 }
 

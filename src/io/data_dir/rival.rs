@@ -13,7 +13,7 @@ use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "rival";
 
-/// Durably records that `cluster` claims this node, and returns the error that stops the node.
+/// Durably records that another `cluster` lists this node as a member, and returns the error that stops the node.
 pub(crate) fn record_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) -> DataDirError {
     let rival = format!("cluster {:016x}, through {caller}", cluster.0);
     if let Err(error) = replace_file(data_dir, FILE_NAME, format!("{rival}\n").as_bytes()) {

@@ -1,4 +1,4 @@
-//! `<data>/skipped`: the commands that the node was ever told to skip (`schema/log.md`).
+//! `<data>/skipped`: all logged commands that an operator has ever configured the node not to apply (`schema/log.md`).
 //!
 //! Old segments keep their entries for an unknown time, so the node must remember neither to execute nor to send them.
 
@@ -12,7 +12,7 @@ use super::files::{read_if_exists, replace_file};
 
 const FILE_NAME: &str = "skipped";
 
-/// Adds the `given` commands to the skip file. Returns them with the previously stored ones.
+/// Durably adds `given` to the logged commands that must not be applied, and returns the whole list.
 pub(crate) fn merge_stored_skips(
     data_dir: &Path,
     given: &[CommandId],
@@ -27,7 +27,7 @@ pub(crate) fn merge_stored_skips(
         all.push(id);
     }
     if all.len() > kept_count {
-        // Transaction IDs are not stored: they apply only while the settings include them.
+        // Store each skipped command without its transaction ID, which applies only while the settings include it.
         let lines: Vec<_> =
             all.iter().map(|id| format!("{}\n", id.without_transaction())).collect();
         replace_file(data_dir, FILE_NAME, lines.concat().as_bytes())?;

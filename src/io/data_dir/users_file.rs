@@ -1,4 +1,4 @@
-//! `<data>/users`: the newest table of users, in the same envelope as the map (`schema/users.md`).
+//! `<data>/users`: the newest table of users, with the same file framing as the shard map (`schema/users.md`).
 
 use std::fs;
 use std::path::Path;

@@ -31,13 +31,13 @@ use crate::system::{
     BlockMemory, CancelFlag, Clock, Mailbox, Notifier, Worker, die, direct_io, is_disk_full,
 };
 
-/// The size of one write of zeros. A concurrent log write has to wait for it.
+/// The bytes per write when zero-filling a new segment. It is small, since a concurrent log write waits for it.
 pub(super) const ZERO_CHUNK_BYTES: usize = 64 << 10;
 
-/// The pause after each write of zeros, as a multiple of the write's duration.
+/// The pause after each write that zero-fills a new log segment, as a multiple of that write's duration.
 const ZEROING_PAUSE_FACTOR: u64 = 16;
 
-/// The longest pause between writes of zeros, because the log may speed up after a slow write.
+/// The longest pause while zero-filling a new segment. It is capped because log writes may speed up meanwhile.
 const ZEROING_PAUSE_MAX: Micros = Micros::from_millis(50);
 
 /// The size of one write of zeros for a core's first segment, which is not throttled.
@@ -50,18 +50,18 @@ const STARTUP_ZEROING_TIME: Micros = Micros::from_millis(300);
 /// Creates a core's segments in the background, in the order they were asked for.
 pub(super) struct SegmentCreator {
     /// The total bytes written to the log. The core updates it, and the worker reads it to throttle zeroing.
-    log_bytes: Arc<AtomicU64>,
-    /// The unfinished segments, each with the flag that ends its zeroing.
+    log_bytes_written: Arc<AtomicU64>,
+    /// The log segments still being created, each with a flag that cancels its zero-filling.
     pending: VecDeque<(SegmentId, CancelFlag)>,
-    worker: Worker<(SegmentId, Throttle)>,
+    worker: Worker<(SegmentId, ZeroingThrottle)>,
     /// The files of finished segments; `None` if the disk was full.
     created_files: Receiver<Option<File>>,
 }
 
 /// Throttles the zeroing of a segment according to the log's write rate.
-struct Throttle {
-    log_bytes: Arc<AtomicU64>,
-    /// The value of `log_bytes` when the segment was requested.
+struct ZeroingThrottle {
+    log_bytes_written: Arc<AtomicU64>,
+    /// The total bytes that had been written to the log when the new segment was requested.
     log_bytes_at_start: u64,
     cancel: CancelFlag,
 }
@@ -69,10 +69,11 @@ struct Throttle {
 impl SegmentCreator {
     pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Notifier>) -> io::Result<Self> {
         let ((mailbox, created_files), directory) = (Mailbox::new(bell), directory.to_owned());
-        let worker =
-            Worker::start("segments", move |(segment, throttle): (SegmentId, Throttle), stop| {
+        let worker = Worker::start(
+            "segments",
+            move |(segment, throttle): (SegmentId, ZeroingThrottle), stop| {
                 let keep_going = |zeroed, elapsed| {
-                    throttle.cancel.sleep(throttle.pause_after(zeroed, elapsed));
+                    throttle.cancel.sleep(throttle.pause_after_write(zeroed, elapsed));
                     // On shutdown, discard the partly zeroed segment: it would slow the log after a restart.
                     if stop.is_raised() {
                         Err(io::ErrorKind::Interrupted.into())
@@ -90,22 +91,29 @@ impl SegmentCreator {
                     }
                     Err(error) => die("creating a log segment", &error),
                 }
-            })?;
-        Ok(Self { log_bytes: Arc::default(), pending: VecDeque::new(), worker, created_files })
+            },
+        )?;
+        Ok(Self {
+            log_bytes_written: Arc::default(),
+            pending: VecDeque::new(),
+            worker,
+            created_files,
+        })
     }
 
     pub(super) fn record_log_write(&self, bytes: usize) {
-        self.log_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.log_bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     pub(super) fn request(&mut self, segment: SegmentId) {
-        let (log_bytes, cancel) = (self.log_bytes.clone(), CancelFlag::default());
-        let log_bytes_at_start = log_bytes.load(Ordering::Relaxed);
+        let (log_bytes_written, cancel) = (self.log_bytes_written.clone(), CancelFlag::default());
+        let log_bytes_at_start = log_bytes_written.load(Ordering::Relaxed);
         self.pending.push_back((segment, cancel.clone()));
-        self.worker.submit((segment, Throttle { log_bytes, log_bytes_at_start, cancel }));
+        self.worker
+            .submit((segment, ZeroingThrottle { log_bytes_written, log_bytes_at_start, cancel }));
     }
 
-    /// Ends the zeroing of `segment`, and of the segments queued before it.
+    /// Stops zero-filling `segment` and the segments queued before it, so that the log can use them sooner.
     pub(super) fn skip_zeroing(&self, segment: SegmentId) {
         let ahead = self.pending.iter().rev().skip_while(|(other, _)| *other != segment);
         ahead.for_each(|(_, cancel)| cancel.raise());
@@ -118,11 +126,12 @@ impl SegmentCreator {
     }
 }
 
-impl Throttle {
+impl ZeroingThrottle {
     /// Returns the pause after a write of zeros, which is zero while zeroing lags behind the log. A segment is
     /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
-    fn pause_after(&self, zeroed: u64, elapsed: Micros) -> Micros {
-        let is_behind = zeroed < self.log_bytes.load(Ordering::Relaxed) - self.log_bytes_at_start;
+    fn pause_after_write(&self, zeroed: u64, elapsed: Micros) -> Micros {
+        let is_behind =
+            zeroed < self.log_bytes_written.load(Ordering::Relaxed) - self.log_bytes_at_start;
         let pause = Micros(elapsed.0 * ZEROING_PAUSE_FACTOR).min(ZEROING_PAUSE_MAX);
         if is_behind { Micros(0) } else { pause }
     }
@@ -192,11 +201,11 @@ mod tests {
 
     #[test]
     fn zeroing_pauses_unless_it_lags_behind_the_log() {
-        let (log_bytes, cancel) = (Arc::new(1_500.into()), CancelFlag::default());
-        let throttle = Throttle { log_bytes, log_bytes_at_start: 1_000, cancel };
-        assert_eq!(throttle.pause_after(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
-        assert_eq!(throttle.pause_after(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
-        assert_eq!(throttle.pause_after(499, Micros(10)), Micros(0));
+        let (log_bytes_written, cancel) = (Arc::new(1_500.into()), CancelFlag::default());
+        let throttle = ZeroingThrottle { log_bytes_written, log_bytes_at_start: 1_000, cancel };
+        assert_eq!(throttle.pause_after_write(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
+        assert_eq!(throttle.pause_after_write(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
+        assert_eq!(throttle.pause_after_write(499, Micros(10)), Micros(0));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::files::{open_end_mark, sync_directory, write_blocks};
 use crate::system::{BlockMemory, FileIo, die, is_disk_full};
 
 /// The I/O tag of writes to the file that records the log's end. No log write uses this value.
-pub(super) const WRITE_TAG: u64 = u64::MAX;
+pub(super) const END_MARK_IO_TAG: u64 = u64::MAX;
 
 /// The open file that records the end of a running core's log.
 pub(super) struct EndMarkFile {
@@ -36,11 +36,11 @@ impl EndMarkFile {
         Ok(Some(Self { mark, file }))
     }
 
-    /// Returns the write that advances the end mark to `end`, if one is due.
-    pub(super) fn poll(&mut self, now: Time, end: BatchNumber) -> Option<FileIo> {
+    /// Returns the file write that records batch `end` as the log's end, if an update is due.
+    pub(super) fn next_write(&mut self, now: Time, end: BatchNumber) -> Option<FileIo> {
         let write = self.mark.poll(now, end)?;
         let (file, offset, memory) = (self.file.clone(), write.offset, aligned_copy(&write));
-        Some(FileIo { tag: WRITE_TAG, is_write: true, file, offset, memory, length: BLOCK })
+        Some(FileIo { tag: END_MARK_IO_TAG, is_write: true, file, offset, memory, length: BLOCK })
     }
 
     /// Handles the result of an end mark write. A write that failed on a full disk is retried.
@@ -52,7 +52,7 @@ impl EndMarkFile {
         }
     }
 
-    /// Advances the end mark to `end`, and blocks until it is durable.
+    /// Records batch `end` as the log's end, and blocks until that is durable.
     pub(super) fn close(mut self, end: BatchNumber) {
         if let Some(write) = self.mark.next_write(end) {
             let written = write_blocks(&self.file, &aligned_copy(&write)[..BLOCK], write.offset);

@@ -40,7 +40,7 @@ pub(super) fn open_segment(directory: &Path, segment: SegmentId) -> io::Result<F
     direct_io::open(File::options().read(true).write(true), DSYNC_FLAG, &path)
 }
 
-/// Opens the log's end mark for durable writes, and creates it empty if it is missing.
+/// Opens the file that records the log's end, for durable writes. Creates an empty one if it is missing.
 pub(super) fn open_end_mark(directory: &Path) -> io::Result<File> {
     let path = directory.join(EndMark::FILE_NAME);
     direct_io::open(File::options().write(true).create(true).truncate(false), DSYNC_FLAG, &path)

@@ -51,15 +51,15 @@ pub(super) struct Disk {
     failed_reads: Vec<u64>,
     /// The file that records the log's end. `None` before `open_end_mark`, or if the disk was full.
     log_end_file: Option<EndMarkFile>,
-    /// The reads and writes that the next `submit` gives the ring.
+    /// The file reads and writes that the next `submit` passes to the I/O backend.
     queued_file_io: Vec<FileIo>,
     spare_buffers: Vec<BlockMemory>,
     segment_creator: SegmentCreator,
-    remover: Worker<SegmentId>,
+    segment_remover: Worker<SegmentId>,
     snapshots: Worker<SnapshotTask>,
     snapshot_results: Receiver<Input<'static>>,
     next_space_check: Time,
-    pub(super) timer: WriteTimer,
+    pub(super) write_timer: WriteTimer,
 }
 
 impl Disk {
@@ -86,17 +86,17 @@ impl Disk {
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
-            remover: Worker::start("removal", move |segment, stop| {
+            segment_remover: Worker::start("removal", move |segment, stop| {
                 if let Err(error) = remove_gradually(&dir_path, &segment_name(segment), stop) {
                     tracing::debug!(%segment, %error, "a spare log segment could not be removed");
                 }
             })?,
             snapshots: Worker::start("snapshots", move |task, stop| {
-                done.post(snapshots.run(task, stop));
+                done.post(snapshots.run_task(task, stop));
             })?,
             snapshot_results,
             next_space_check: Time(0),
-            timer: WriteTimer::new(),
+            write_timer: WriteTimer::new(),
         })
     }
 
@@ -108,7 +108,8 @@ impl Disk {
 
     /// Queues a background write that records `end` as the log's end, if an update is due.
     pub(super) fn advance_end_mark(&mut self, now: Time, end: BatchNumber) {
-        self.queued_file_io.extend(self.log_end_file.as_mut().and_then(|mark| mark.poll(now, end)));
+        self.queued_file_io
+            .extend(self.log_end_file.as_mut().and_then(|mark| mark.next_write(now, end)));
     }
 
     /// Records `end` as the log's end at shutdown, and blocks until that is durable.
@@ -125,7 +126,7 @@ impl Disk {
         let mut transfer = transfer.unwrap_or_else(|error| die("opening a log segment", &error));
         (transfer.is_write, transfer.memory) = (true, BlockMemory::from_vec(bytes));
         self.segment_creator.record_log_write(length);
-        self.timer.begin(write_id);
+        self.write_timer.begin_write(write_id);
         self.queued_file_io.push(transfer);
     }
 
@@ -155,19 +156,19 @@ impl Disk {
     }
 
     /// Converts a completed log read or write into a reactor input, and passes that to `take`.
-    pub(super) fn complete(
+    pub(super) fn complete_io(
         &mut self,
         transfer: FileIo,
         result: io::Result<usize>,
         take: impl FnOnce(Input<'_>),
     ) {
         let FileIo { tag, is_write, offset, memory, length, .. } = transfer;
-        if is_write && tag == end_mark::WRITE_TAG {
+        if is_write && tag == end_mark::END_MARK_IO_TAG {
             return self.log_end_file.as_mut().expect("the mark began the write").complete(result);
         }
         take(match (is_write, result) {
             (true, Ok(count)) if count == length => {
-                self.timer.end(WriteId(tag));
+                self.write_timer.end_write(WriteId(tag));
                 Input::LogWritten { write_id: WriteId(tag) }
             }
             (true, Ok(count)) => {
@@ -218,7 +219,7 @@ impl Disk {
     /// Removes an unused segment in the background. If that fails, it is reused after the next restart.
     pub(super) fn remove_segment(&mut self, segment: SegmentId) {
         self.files.close(segment);
-        self.remover.submit(segment);
+        self.segment_remover.submit(segment);
     }
 
     pub(super) fn write_snapshot(&self, write: SnapshotWrite) {

@@ -14,7 +14,7 @@ use crate::system::{CancelFlag, Clock};
 
 pub(super) const CHUNK_BYTES: u64 = 1 << 20;
 
-/// The pause after each truncation, as a multiple of its duration.
+/// The pause between the truncations that gradually delete a file, as a multiple of the last one's duration.
 const TRUNCATE_PAUSE_FACTOR: u64 = 4;
 
 /// Removes an unused file incrementally. After a crash, the next start removes the remainder.
@@ -35,7 +35,7 @@ pub(super) fn remove_gradually(directory: &Path, name: &str, stop: &CancelFlag) 
     fs::remove_file(&leaving)
 }
 
-/// Shortens a file step by step, until at most one step is left.
+/// Truncates a file by `CHUNK_BYTES` at a time, with pauses, until at most one chunk is left.
 fn truncate_gradually(path: &Path, stop: &CancelFlag) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let mut length = file.metadata()?.len();

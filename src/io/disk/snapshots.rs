@@ -40,7 +40,7 @@ struct PartialFile {
     /// The bytes written so far; a multiple of the block size.
     written_bytes: u64,
     /// The bytes not yet written. Between chunks, this is less than a block.
-    unwritten: Vec<u8>,
+    unwritten_bytes: Vec<u8>,
 }
 
 /// The state of the thread that writes snapshot files.
@@ -55,7 +55,7 @@ impl SnapshotFiles {
     }
 
     /// Runs a task, and returns the completion event for the reactor.
-    pub(super) fn run(&mut self, task: SnapshotTask, stop: &CancelFlag) -> Input<'static> {
+    pub(super) fn run_task(&mut self, task: SnapshotTask, stop: &CancelFlag) -> Input<'static> {
         let done = match task {
             SnapshotTask::Write(write) => self.write_or_abort(&write, stop),
             SnapshotTask::Remove(group) => self
@@ -131,14 +131,14 @@ impl SnapshotFiles {
 impl PartialFile {
     fn create(path: &Path) -> io::Result<Self> {
         let (file, write_buffer) = (create_direct(path)?, BlockMemory::default());
-        Ok(Self { file, write_buffer, written_bytes: 0, unwritten: Vec::new() })
+        Ok(Self { file, write_buffer, written_bytes: 0, unwritten_bytes: Vec::new() })
     }
 
     fn append(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let end = self.written_bytes + self.unwritten.len() as u64;
+        let end = self.written_bytes + self.unwritten_bytes.len() as u64;
         assert!(offset == end, "a piece for {offset} of a snapshot of {end} bytes");
-        self.unwritten.extend_from_slice(bytes);
-        self.write(self.unwritten.len() / BLOCK * BLOCK)
+        self.unwritten_bytes.extend_from_slice(bytes);
+        self.write(self.unwritten_bytes.len() / BLOCK * BLOCK)
     }
 
     /// Writes the first `length` buffered bytes, which must be a multiple of the block size.
@@ -147,18 +147,18 @@ impl PartialFile {
             return Ok(());
         }
         self.write_buffer.ensure_len(length);
-        self.write_buffer[..length].copy_from_slice(&self.unwritten[..length]);
+        self.write_buffer[..length].copy_from_slice(&self.unwritten_bytes[..length]);
         write_blocks(&self.file, &self.write_buffer[..length], self.written_bytes)?;
-        self.unwritten.drain(..length);
+        self.unwritten_bytes.drain(..length);
         self.written_bytes += length as u64;
         Ok(())
     }
 
     /// Writes the last bytes, and makes the whole file durable.
     fn finish(&mut self) -> io::Result<()> {
-        let length = self.written_bytes + self.unwritten.len() as u64;
-        self.unwritten.resize(self.unwritten.len().next_multiple_of(BLOCK), 0);
-        self.write(self.unwritten.len())?;
+        let length = self.written_bytes + self.unwritten_bytes.len() as u64;
+        self.unwritten_bytes.resize(self.unwritten_bytes.len().next_multiple_of(BLOCK), 0);
+        self.write(self.unwritten_bytes.len())?;
         self.file.set_len(length)?;
         self.file.sync_data()
     }

@@ -10,7 +10,7 @@ use sunstar_wal::{LogConfig, LogOwner};
 use super::creation::ZERO_CHUNK_BYTES;
 use super::removal::CHUNK_BYTES;
 use super::*;
-use crate::data_dir::{RecoveryProgress, recover};
+use crate::data_dir::{RecoveryProgress, recover_core_files};
 use crate::system::{CancelFlag, Completion, Features};
 
 const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
@@ -32,7 +32,7 @@ pub(crate) fn file_names(directory: &Path) -> Vec<String> {
     names
 }
 
-fn await_input(disk: &mut Disk) -> Input<'static> {
+fn await_disk_result(disk: &mut Disk) -> Input<'static> {
     loop {
         match disk.poll() {
             Some(input) => return input,
@@ -43,7 +43,9 @@ fn await_input(disk: &mut Disk) -> Input<'static> {
 
 fn prepare_and_wait(disk: &mut Disk, wanted: SegmentId) {
     disk.prepare_segment(wanted);
-    assert!(matches!(await_input(disk), Input::SegmentReady { segment } if segment == wanted));
+    assert!(
+        matches!(await_disk_result(disk), Input::SegmentReady { segment } if segment == wanted)
+    );
 }
 
 /// Carries out the queued writes and reads on a small ring.
@@ -56,7 +58,7 @@ fn run_file_io(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
             let Completion::FileIoDone(transfer, result) = completion else {
                 panic!("not asked for")
             };
-            disk.complete(transfer, result, &mut take);
+            disk.complete_io(transfer, result, &mut take);
             remaining -= 1;
         }
     }
@@ -199,29 +201,28 @@ fn snapshot_appears_atomically_and_replaces_older_ones() {
         fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
             disk.write_snapshot(chunk(snapshot, index, 0, b"begin", false));
-            assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
+            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotWritten { .. }));
             assert!(!names().contains(&format!("4-{index}.snap")), "not before it is whole");
             disk.write_snapshot(chunk(snapshot, index, 5, b"end", true));
-            assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
+            assert!(matches!(await_disk_result(&mut disk), Input::SnapshotWritten { .. }));
         }
         assert_eq!(names(), ["4-25.snap"]);
         fs::write(path.join("4-30.snap.tmp"), b"unfinished").expect("written");
         let progress = RecoveryProgress::default();
-        let log =
-            LogConfig { identity: LogOwner::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
-        let mut found = recover(path, log, &progress).expect("readable");
+        let log = LogConfig { owner: LogOwner::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
+        let mut found = recover_core_files(path, log, &progress).expect("readable");
         assert_eq!(found.snapshots, [(GroupId(4), Index(25), path.join("4-25.snap"))]);
         assert_eq!(names(), ["4-25.snap"], "what a crash left is removed");
-        // The chunks do not form a valid snapshot, so it is treated as damaged and copied.
+        // The bytes written above are not a valid snapshot, so recovery treats it as damaged and keeps a copy.
         let recovered = found.restore(CoreId(0), &progress).expect("readable");
         assert_eq!(recovered.snapshots_lost, [GroupId(4)]);
         assert_eq!(fs::read(path.join("4-25.snap")).expect("there"), b"beginend");
         assert_eq!(names(), ["4-25.snap", "4-25.snap.damaged"]);
-        // The node also starts if the disk is too full for the copy, which `/dev/full` simulates.
+        // Recovery also succeeds if the disk is too full to copy the damaged snapshot, which `/dev/full` simulates.
         fs::remove_file(path.join("4-25.snap.damaged")).expect("there");
         std::os::unix::fs::symlink("/dev/full", path.join("4-25.snap.damaged"))
             .expect("a new name");
-        let mut found = recover(path, log, &progress).expect("readable");
+        let mut found = recover_core_files(path, log, &progress).expect("readable");
         let recovered = found.restore(CoreId(0), &progress).expect("no room matters");
         assert_eq!(recovered.snapshots_lost, [GroupId(4)]);
         assert_eq!(names(), ["4-25.snap"]);
@@ -245,7 +246,7 @@ fn segment_with_skipped_zeroing_is_full_length_and_blank() {
         let segment = SegmentId(1);
         disk.prepare_segment(segment);
         disk.skip_zeroing(segment);
-        assert!(matches!(await_input(&mut disk), Input::SegmentReady { .. }));
+        assert!(matches!(await_disk_result(&mut disk), Input::SegmentReady { .. }));
         let file = path.join(segment_name(segment));
         let blocks = fs::metadata(&file).expect("there");
         assert_eq!(blocks.len(), SEGMENT_BYTES);

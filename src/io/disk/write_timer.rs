@@ -20,11 +20,11 @@ impl WriteTimer {
         Self { clock: Clock::start(), in_flight: VecDeque::new(), durations: Histogram::default() }
     }
 
-    pub(super) fn begin(&mut self, write: WriteId) {
+    pub(super) fn begin_write(&mut self, write: WriteId) {
         self.in_flight.push_back((write, self.clock.now()));
     }
 
-    pub(super) fn end(&mut self, write: WriteId) {
+    pub(super) fn end_write(&mut self, write: WriteId) {
         let position = self.in_flight.iter().position(|(id, _)| *id == write);
         if let Some((_, started_at)) = position.and_then(|at| self.in_flight.remove(at)) {
             self.durations.record(self.clock.now().since(started_at), 1);

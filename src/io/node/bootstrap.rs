@@ -48,7 +48,7 @@ pub(super) fn discovery_settings(
     config: &NodeConfig,
     directory: &LockedDir,
 ) -> Result<Option<FoundingConfig>, RunError> {
-    let Some(founding) = config.founding else { return Ok(None) };
+    let Some(founding) = config.bootstrap else { return Ok(None) };
     if !directory.is_formatted() {
         return Ok(Some(founding));
     }
@@ -96,14 +96,14 @@ pub(super) fn discover_cluster(
             }
         }
         if let Some(origin) = bootstrap.decision()? {
-            return complete_config(config, &bootstrap, origin);
+            return config_for_cluster(config, &bootstrap, origin);
         }
         reporter.report_discovering(bootstrap.wait_reason());
     }
 }
 
 /// Completes `config` for the cluster that was found or founded.
-fn complete_config(
+fn config_for_cluster(
     config: NodeConfig,
     bootstrap: &Bootstrap,
     origin: StartMode,
@@ -119,12 +119,13 @@ fn complete_config(
     let new_cluster = NewCluster {
         nodes: config.shard_map.nodes.clone(),
         groups: config.initial_groups,
-        random: config.version_max.rules().draws_identity().then_some(random),
+        random_id_bits: config.cluster_version_max.rules().draws_identity().then_some(random),
     };
-    let found = bootstrap.cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
+    let found =
+        bootstrap.starting_cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
     let (cluster, founding) = (found.cluster, Some(found.founding_config));
     let (shard_map, initial_groups) = (found.map, found.groups);
-    Ok(NodeConfig { cluster, founding, shard_map, initial_groups, ..config })
+    Ok(NodeConfig { cluster, bootstrap: founding, shard_map, initial_groups, ..config })
 }
 
 /// Repeatedly contacts the cluster's founding node during recovery, until it responds or the cores are loaded.
@@ -198,7 +199,7 @@ fn read_hello(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
     stream.peek(&mut first)?;
     let stream: Box<dyn Stream> = match &security.tls {
         Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_node().over(stream),
-        _ if security.accepts_plain(Port::Peer) => Box::new(stream),
+        _ if security.accepts_plaintext(Port::Peer) => Box::new(stream),
         _ => return Err(ErrorKind::PermissionDenied.into()),
     };
     read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
@@ -271,6 +272,6 @@ mod tests {
             assert_eq!((hello.cluster, hello.wanted_node), (config.cluster, NodeId(1)));
             assert_eq!(hello.address.as_deref(), Some("n2:2"));
         }
-        progress.core_loaded();
+        progress.mark_core_loaded();
     }
 }

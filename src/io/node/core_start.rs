@@ -15,7 +15,7 @@ use super::backend::core_io_uring;
 use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use crate::config::NodeConfig;
-use crate::data_dir::{RecoveredFiles, recover};
+use crate::data_dir::{RecoveredFiles, recover_core_files};
 use crate::disk::{Disk, create_first_segment};
 use crate::ring::{Core, CoreParts, Listeners, Mesh, NodeShared};
 use crate::system::fatal_signals::reserve_signal_stack;
@@ -40,13 +40,13 @@ pub(super) struct CoreStartup {
     pub(super) users: UserTable,
     pub(super) skipped_commands: Vec<CommandId>,
     pub(super) listeners: Listeners,
-    pub(super) incarnations: Incarnations,
+    pub(super) peer_incarnations: Incarnations,
 }
 
 impl CoreStartup {
     pub(super) fn run(self) -> Result<(), RunError> {
         let node = self.node.clone();
-        self.into_core().map(Core::run).inspect_err(|_| node.core_failed())
+        self.into_core().map(Core::run).inspect_err(|_| node.on_core_failed())
     }
 
     fn into_core(self) -> Result<Core, RunError> {
@@ -70,8 +70,8 @@ impl CoreStartup {
         let disk = Disk::open(directory, segment_bytes, zeroes_segments, &found.segments, notifier);
         let mut disk = disk.map_err(system)?;
         disk.open_end_mark(directory, self.node.superblock.log_config(core)).map_err(system)?;
-        let Self { node, mesh, listeners, incarnations, .. } = self;
-        Core::new(core, node, CoreParts { reactor, ring, mesh, disk, listeners, incarnations })
+        let Self { node, mesh, listeners, peer_incarnations, .. } = self;
+        Core::new(core, node, CoreParts { reactor, ring, mesh, disk, listeners, peer_incarnations })
             .map_err(system)
     }
 
@@ -88,7 +88,7 @@ impl CoreStartup {
     fn read_log(&self) -> Result<RecoveredFiles, RunError> {
         let (node, core) = (&self.node, self.id);
         let progress = &node.startup_reporter.progress;
-        recover(&self.directory, node.superblock.log_config(core), progress)
+        recover_core_files(&self.directory, node.superblock.log_config(core), progress)
             .map_err(|source| RunError::RecoverFiles { core, source })
     }
 
@@ -118,7 +118,7 @@ impl CoreStartup {
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
         };
         let mut recovered = found.restore(core, progress)?;
-        recovered.has_joined = node.superblock.initial_groups == 0;
+        recovered.has_joined = node.superblock.initial_group_count == 0;
         let (batches, torn_bytes) = (recovered.log.batch_count, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
@@ -126,7 +126,7 @@ impl CoreStartup {
         })?;
         reactor.skip_commands(&self.skipped_commands);
         self.await_wall_clock(&mut reactor);
-        let NodeConfig { version_max, auto_balance, .. } = node.config;
+        let NodeConfig { cluster_version_max: version_max, auto_balance, .. } = node.config;
         reactor.step(node.clock.now(), Input::CapClusterVersion { version_max });
         reactor.step(node.clock.now(), Input::LimitFullMesh { nodes_max: FIRST_NODES_MAX });
         if node.config.consolidates_slots() {
@@ -155,7 +155,7 @@ impl CoreStartup {
         if replay.rest == 0 {
             node.startup_reporter.core_recovered(node.config.node);
         }
-        progress.core_loaded();
+        progress.mark_core_loaded();
         Ok(reactor)
     }
 

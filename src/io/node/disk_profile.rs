@@ -23,7 +23,7 @@ pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
 const FILE_NAME: &str = "disk.json";
 /// Bytes of the scratch file that each writer overwrites.
 const BYTES_PER_WRITER: usize = 1 << 20;
-/// Fewer writes in flight are preferred if they reach this percentage of the best rate.
+/// The percentage of the best measured write rate that counts as saturated, so more concurrency is not used.
 const SATURATION_PERCENT: u64 = 80;
 /// The writes per second at which a disk counts as fast. At this rate, queueing delays a write by at most 1 ms, and the
 /// measurement may have been CPU-bound.
@@ -32,7 +32,7 @@ const FAST_WRITE_RATE: u64 = 4_000;
 /// How fast a disk makes single blocks durable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DiskProfile {
-    /// The measurements, in ascending order of `in_flight`, from 1.
+    /// The write rate and latency for several numbers of concurrent writes, ascending from 1.
     pub(super) durable_writes: [WriteStats; 3],
 }
 

@@ -24,7 +24,7 @@ pub enum RunError {
         /// Why the data cannot be read.
         source: RecoverFilesError,
     },
-    /// A core's reactor cannot start from its data.
+    /// A core cannot rebuild its state from its log and snapshots.
     #[error("core {core} cannot go on from what is in `{}`: {source}", directory.display())]
     Recover {
         /// The core that failed.
@@ -42,7 +42,7 @@ pub enum RunError {
         /// The system's error.
         source: io::Error,
     },
-    /// The existing cluster was bootstrapped with a different number of groups or lanes.
+    /// The existing cluster was bootstrapped with a different number of groups or of lanes (Raft logs per group).
     #[error(transparent)]
     SettingMismatch(#[from] SettingMismatch),
     /// The node began to bootstrap a cluster that already exists. Its data directory was cleared.

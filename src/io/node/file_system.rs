@@ -13,7 +13,7 @@ use crate::system::{BlockMemory, direct_io, is_disk_full};
 
 /// Whether log writes use direct I/O or the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WritePath {
+pub(super) enum WriteMode {
     Direct,
     /// The file system ignores or refuses `O_DIRECT`.
     PageCache,
@@ -21,24 +21,24 @@ pub(super) enum WritePath {
     Unknown,
 }
 
-impl WritePath {
+impl WriteMode {
     /// Returns how many log writes may be in flight. `saturating` gives the limit for direct I/O.
     pub(super) fn writes_in_flight(self, saturating: impl FnOnce() -> usize) -> usize {
         match self {
             Self::Direct => saturating(),
-            // Allow only one write, because the page cache reports an error once per open file. A concurrent write
-            // could consume the error, and the failed write would be acknowledged.
+            // Allow only one write in flight, because the page cache reports an error once per open file. A concurrent
+            // write could consume the error, and the failed write would be acknowledged.
             Self::PageCache | Self::Unknown => 1,
         }
     }
 }
 
-/// The advice shown to operators for [`WritePath::PageCache`].
+/// The advice shown to operators for [`WriteMode::PageCache`].
 pub(super) const PAGE_CACHE_ADVICE: &str = "The log is synced through the page cache, which is slower, and durable only \
     if a disk lies below this file system: prefer XFS, or ext4 without data=journal";
 
 /// Checks that `directory` is not on an in-memory file system, and accepts a durable write.
-pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> {
+pub(super) fn check_disk(directory: &Path) -> Result<WriteMode, PreflightError> {
     let in_memory = memory_file_system(directory).map_err(|source| DataDirError::Io {
         action: "look at the file system of",
         path: directory.to_owned(),
@@ -48,7 +48,7 @@ pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> 
         return Err(PreflightError::NotADisk { path: directory.to_owned(), file_system });
     }
     let path = directory.join("direct-io-check.tmp");
-    let checked = probe_write_path(&path);
+    let checked = probe_write_mode(&path);
     // A file that is left behind is replaced by the next check.
     let _ = fs::remove_file(&path);
     match checked {
@@ -57,7 +57,7 @@ pub(super) fn check_disk(directory: &Path) -> Result<WritePath, PreflightError> 
         // superblock.
         Err(error) if is_disk_full(&error) => {
             tracing::warn!(directory = %directory.display(), "no room to try the disk: it is full");
-            Ok(WritePath::Unknown)
+            Ok(WriteMode::Unknown)
         }
         Err(source) => Err(PreflightError::NoDirectIo { path: directory.to_owned(), source }),
     }
@@ -99,15 +99,15 @@ pub(super) fn create_durable_file(path: &Path) -> io::Result<File> {
 
 /// Detects whether direct I/O works. A positive result must repeat: the first probe may page in the program's own
 /// code, and `is_cached` takes those disk reads for reads of the file.
-fn probe_write_path(path: &Path) -> io::Result<WritePath> {
-    match probe_once(path)? {
-        WritePath::Direct => probe_once(path),
+fn probe_write_mode(path: &Path) -> io::Result<WriteMode> {
+    match probe_direct_io_once(path)? {
+        WriteMode::Direct => probe_direct_io_once(path),
         other => Ok(other),
     }
 }
 
 /// Allocates and writes a small file like a log segment, and checks whether the write bypassed the page cache.
-fn probe_once(path: &Path) -> io::Result<WritePath> {
+fn probe_direct_io_once(path: &Path) -> io::Result<WriteMode> {
     // A crash may have left the probe file behind.
     let _ = fs::remove_file(path);
     let (mut file, mut memory) = (create_durable_file(path)?, BlockMemory::default());
@@ -118,7 +118,7 @@ fn probe_once(path: &Path) -> io::Result<WritePath> {
     // unaligned writes, but passes the page cache check.
     let is_direct = is_cached(path) == Some(false)
         || file.write(&memory[..1]).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
-    Ok(if is_direct { WritePath::Direct } else { WritePath::PageCache })
+    Ok(if is_direct { WriteMode::Direct } else { WriteMode::PageCache })
 }
 
 /// Whether the beginning of a file is in the page cache, which direct writes bypass; `None` if unknown.
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn a_file_system_without_direct_io_is_written_through_the_page_cache() {
         let directory = tempfile::tempdir_in("/dev/shm").unwrap();
-        assert_eq!(probe_write_path(&directory.path().join("file")).unwrap(), WritePath::PageCache);
+        assert_eq!(probe_write_mode(&directory.path().join("file")).unwrap(), WriteMode::PageCache);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::system::threads;
 
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time that cores may take to stop beyond their own timeouts.
+/// The extra time, beyond the cores' own shutdown timeouts, before the watchdog terminates the process.
 const SHUTDOWN_GRACE: Micros = Micros::from_secs(3);
 
 /// The exit code of a process whose cores did not stop.
@@ -30,14 +30,14 @@ pub(super) fn start_watchdog(node: Arc<NodeShared>) -> io::Result<()> {
     let since = node.clock.now();
     let wait = move || {
         loop {
-            exit_if_overdue(&node, since);
+            exit_on_stop_timeout(&node, since);
             watchdog_sleep();
         }
     };
     threads::spawn("last resort", wait).map(drop)
 }
 
-fn exit_if_overdue(node: &NodeShared, since: Time) {
+fn exit_on_stop_timeout(node: &NodeShared, since: Time) {
     let progress = &node.startup_reporter.progress;
     if progress.no_core_loaded() {
         tracing::info!("stopped before any core had recovered");

@@ -23,7 +23,7 @@ use self::core_start::CoreStartup;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
 pub use self::file_system::memory_file_system;
-use self::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
+use self::file_system::{PAGE_CACHE_ADVICE, WriteMode, check_disk};
 pub use self::password_reset::reset_default_user;
 pub use self::preflight::PreflightError;
 use self::preflight::{bind, check_settings, check_system};
@@ -35,7 +35,7 @@ use sunstar_reactor::CommandId;
 use super::config::NodeConfig;
 use super::data_dir::{
     DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival, create_directory,
-    load_map, merge_stored_skips, migrate, newer_map, read_users,
+    load_map, merge_stored_skips, migrate_layout, newer_map, read_users,
 };
 use super::ring::{CoreWaker, Listeners, NodeShared, connect_cores};
 use super::starting::{Ports, StartupReporter};
@@ -90,7 +90,7 @@ fn serve<F: FnOnce()>(
     config.io_backend = backend::choose_backend(config.io_backend)?;
     create_directory(&config.data_dir)?;
     let write_path = check_disk(&config.data_dir)?;
-    if write_path == WritePath::PageCache {
+    if write_path == WriteMode::PageCache {
         tracing::warn!("the data directory has no direct I/O. {PAGE_CACHE_ADVICE}");
     }
     let locked = LockedDir::new(&config)?;
@@ -116,7 +116,7 @@ fn serve<F: FnOnce()>(
     let mut incarnations = PeersFile(&config.data_dir).read()?;
     let users = read_users(&config.data_dir, config.cluster)?;
     let skipped = merge_stored_skips(&config.data_dir, skipped)?;
-    let data_dir = migrate(&config, data_dir, &reporter.progress)?;
+    let data_dir = migrate_layout(&config, data_dir, &reporter.progress)?;
     let wakers =
         (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
     let meshes = connect_cores(&wakers);
@@ -137,7 +137,7 @@ fn serve<F: FnOnce()>(
             users: users.clone(),
             skipped_commands: skipped.clone(),
             listeners: listeners.for_next_core()?,
-            incarnations: std::mem::take(&mut incarnations),
+            peer_incarnations: std::mem::take(&mut incarnations),
         };
         let thread = thread::Builder::new().name(format!("core-{}", id.0)).spawn(|| start.run());
         cores.push(thread.map_err(|source| RunError::CoreStartFailed { core: id, source })?);

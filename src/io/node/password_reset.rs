@@ -8,7 +8,7 @@ use sunstar_resp::acl_lookup;
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, read_users, write_users};
 
-/// Added to the table's version, to put it ahead of any changes that the node has missed.
+/// The amount by which a password reset raises the user table's version, to supersede changes the node missed.
 const VERSION_INCREMENT: u64 = 1 << 32;
 
 /// Resets the default user in the node's stored table.

@@ -52,7 +52,7 @@ pub enum PreflightError {
     SyscallForbidden {
         /// The system call's name.
         call: &'static str,
-        /// An alternative to allowing the system call, for the error message; may be empty.
+        /// Advice on how to run without the forbidden system call, for the error message; may be empty.
         instead: &'static str,
         /// The system's error.
         source: io::Error,
@@ -148,11 +148,11 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     })
 }
 
-/// The number of attempts to get a busy port or locked memory, and the delay between them: three seconds in total.
+/// How often, and how far apart, to retry while a port is in use or lockable memory is short: 3 s in total.
 pub(super) const RETRY_ATTEMPTS: u32 = 150;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Connections that may wait to be accepted; the system may allow fewer (`net.core.somaxconn`).
-const BACKLOG: i32 = 4_096;
+const LISTEN_BACKLOG: i32 = 4_096;
 
 fn listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
     with_retries(RETRY_ATTEMPTS, || try_listen(flag, address))
@@ -185,7 +185,7 @@ fn try_listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Pr
         listener.set_nonblocking(true)?;
         // The standard library's backlog is 128, and further clients would retry only a second
         // later.
-        rustix::net::listen(&listener, BACKLOG)?;
+        rustix::net::listen(&listener, LISTEN_BACKLOG)?;
         Ok(listener)
     });
     listener.map_err(|source| match source.kind() {

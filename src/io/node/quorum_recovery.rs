@@ -6,14 +6,14 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ForceError;
-use sunstar_reactor::{Effects, OfflineCore, Survivor, VoterOverride};
+use sunstar_reactor::{Effects, OfflineCore, SurvivingReplica, VoterOverride};
 
 use super::core_start::reactor_config;
 use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{
-    DataDir, DataDirError, RecoveryProgress, create_segment, load_map, newer_map, recover,
-    write_durably,
+    DataDir, DataDirError, RecoveryProgress, create_segment, load_map, newer_map,
+    recover_core_files, write_durably,
 };
 use crate::system::Clock;
 
@@ -28,7 +28,7 @@ pub enum RecoverQuorumError {
     ForceVoters {
         /// The group whose voters were to be replaced.
         group: GroupId,
-        /// Why the voters cannot be forced.
+        /// Why the group's voters cannot be forcibly replaced.
         source: ForceError,
     },
 }
@@ -70,7 +70,7 @@ impl OfflineNode {
     ///
     /// # Errors
     /// If a core's data cannot be read.
-    pub fn surviving_replicas(&self) -> Result<Vec<Survivor>, RecoverQuorumError> {
+    pub fn surviving_replicas(&self) -> Result<Vec<SurvivingReplica>, RecoverQuorumError> {
         let mut survivors = Vec::new();
         for core in (0..self.config.core_count()).map(CoreId) {
             survivors.extend(self.recover(core)?.survivors());
@@ -85,12 +85,12 @@ impl OfflineNode {
     /// If the voters cannot be forced. Unless writing failed, nothing has changed.
     ///
     /// # Panics
-    /// If `group` is not among the survivors.
+    /// If `group` has no surviving replica on this node.
     pub fn force_voters(
         &self,
         group: GroupId,
         forcing: &VoterOverride,
-    ) -> Result<Survivor, RecoverQuorumError> {
+    ) -> Result<SurvivingReplica, RecoverQuorumError> {
         let core = ShardMap::home_core(group, self.config.core_count());
         let mut offline = self.recover(core)?;
         let forced = offline.force_voters(group, forcing);
@@ -116,7 +116,7 @@ impl OfflineNode {
         let superblock = self.data_dir.superblock();
         let directory = self.data_dir.layout().core_dir(core.0);
         let progress = RecoveryProgress::default();
-        let mut found = recover(&directory, superblock.log_config(core), &progress)
+        let mut found = recover_core_files(&directory, superblock.log_config(core), &progress)
             .map_err(|source| RunError::RecoverFiles { core, source })?;
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
         let recovered = found.restore(core, &progress)?;

@@ -133,7 +133,7 @@ impl Connection {
     fn send_hello(&mut self, cluster: u64, group: u32) {
         let (cluster, group) = (ClusterId(cluster), GroupId(group));
         let hello = ClientHello { protocol: PROTOCOL_VERSION, cluster, group };
-        self.send(&encoded(|out| hello.encode(out)));
+        self.send(&encode_to_vec(|out| hello.encode(out)));
     }
 
     fn hello_reply(&mut self) -> ClientHelloReply {
@@ -156,7 +156,7 @@ impl Connection {
             address: None,
         };
         change(&mut hello);
-        self.send(&encoded(|out| hello.encode(out)));
+        self.send(&encode_to_vec(|out| hello.encode(out)));
         let reply = self.receive().expect("answered");
         with_parsed_frame(&reply, |frame| PeerHelloReply::parse(frame).expect("a reply"))
     }
@@ -166,7 +166,7 @@ impl Connection {
     }
 }
 
-fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+fn encode_to_vec(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(&mut bytes);
     bytes
@@ -189,7 +189,8 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
         assert_eq!((reply.node, reply.smp), (NodeId(1), 2));
         assert_eq!(u32::from(reply.core.0), group % 2, "the home of group {group}");
         // Send a malformed request: the resulting disconnect shows that a reactor received it.
-        connection.send(&encoded(|out| append_frame(FrameKind::MapRequest, b"no such table", out)));
+        connection
+            .send(&encode_to_vec(|out| append_frame(FrameKind::MapRequest, b"no such table", out)));
         assert!(connection.is_closed());
     }
     assert_eq!(served.client().greet_client(0, 0).refusal, None, "any cluster, any core");
@@ -230,7 +231,7 @@ fn frames_are_parsed_regardless_of_fragmentation() {
     let served = TestNode::start();
     let hello =
         ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) };
-    let mut stream = encoded(|out| hello.encode(out));
+    let mut stream = encode_to_vec(|out| hello.encode(out));
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
     for chunk_size in [1, 7, 1_000, 20_001, stream.len()] {
         let mut connection = served.client();
@@ -245,8 +246,8 @@ fn frames_are_parsed_regardless_of_fragmentation() {
 fn malformed_bytes_close_the_connection_on_every_port() {
     let served = TestNode::start();
     let body = [0; HANDSHAKE_BODY_MAX + 1];
-    let oversized = encoded(|out| append_frame(FrameKind::ClientHello, &body, out));
-    let misplaced = encoded(|out| append_frame(FrameKind::PeerBatch, &[0; 16], out));
+    let oversized = encode_to_vec(|out| append_frame(FrameKind::ClientHello, &body, out));
+    let misplaced = encode_to_vec(|out| append_frame(FrameKind::PeerBatch, &[0; 16], out));
     for bytes in [&[0; 64][..], b"GET / HTTP/1.1\r\n\r\n", &oversized, &misplaced] {
         for mut connection in [served.client(), served.peer()] {
             connection.send(bytes);
@@ -263,7 +264,7 @@ fn peer_incarnation_is_remembered_across_restarts() {
     let mut connection = served.peer();
     let reply = connection.greet_peer(|_| {});
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
-    connection.send(&encoded(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
+    connection.send(&encode_to_vec(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
     let pong = connection.receive().expect("answered");
     with_parsed_frame(&pong, |frame| {
         assert_eq!(frame.kind, FrameKind::Pong);

@@ -21,32 +21,32 @@ const PENDING_QUERIES_MAX: usize = 256;
 
 pub(super) struct AdminState {
     pub(super) server: Server,
-    receiver: Receiver<Query>,
+    query_receiver: Receiver<Query>,
     /// Pending queries to groups and to the shard master.
     pub(super) pending_operations: PendingQueries<Responder<AdminOutcome>>,
     /// Pending status queries to all cores, with the reports received so far.
     pub(super) pending_reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
     pub(super) last_sample: Arc<SamplerOutput>,
-    /// A copy of the shard map for other threads, made once per epoch.
+    /// A copy of the shard map for other threads, renewed only when the map changes.
     map: Arc<ShardMap>,
     _sampler: Sampler,
 }
 
 pub(super) struct PendingQueries<T> {
     pub(super) pending: VecMap<u64, T>,
-    last_ticket: u64,
+    last_request_id: u64,
 }
 
 impl AdminState {
     pub(super) fn start(node: &NodeShared) -> io::Result<Self> {
-        let (mailbox, receiver) = Mailbox::new(node.notifier(CoreId(0)));
+        let (mailbox, query_receiver) = Mailbox::new(node.notifier(CoreId(0)));
         let inbox = QuerySender::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         let progress = node.startup_reporter.progress.clone();
         Ok(Self {
             _sampler: Sampler::start(&node.config, node.clock, progress, inbox.clone())?,
             server: Server::start(node.config.cluster, inbox, with_process_usage, allows_io_uring)?,
-            receiver,
+            query_receiver,
             pending_operations: PendingQueries::new(),
             pending_reports: PendingQueries::new(),
             last_sample: Arc::default(),
@@ -62,21 +62,21 @@ impl AdminState {
     }
 
     pub(super) fn poll(&self) -> Option<Query> {
-        self.receiver.try_recv().ok()
+        self.query_receiver.try_recv().ok()
     }
 }
 
 impl<T> PendingQueries<T> {
     const fn new() -> Self {
-        Self { pending: VecMap::new(), last_ticket: 0 }
+        Self { pending: VecMap::new(), last_request_id: 0 }
     }
 
     pub(super) fn register(&mut self, query: T) -> u64 {
-        self.last_ticket += 1;
-        self.pending.insert(self.last_ticket, query);
+        self.last_request_id += 1;
+        self.pending.insert(self.last_request_id, query);
         if self.pending.len() > PENDING_QUERIES_MAX {
             self.pending.pop_first();
         }
-        self.last_ticket
+        self.last_request_id
     }
 }

@@ -3,17 +3,20 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use sunstar_admin::{Detail, EncodableShardMap, HostNames, IdentityResult, MemberIdentity, Query};
+use sunstar_admin::{
+    EncodableShardMap, HostNames, IdentityResult, MemberIdentity, Query, StatusDetail,
+};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
 use sunstar_metrics::{
-    ClusterHealth, CoreMetrics, CoreReport, KeysReport, NodeReport, PeerReport, RejectedNode,
+    ClusterHealth, CoreMetrics, CoreReport, KeyPlacementReport, NodeReport, PeerReport,
+    RejectedNode,
 };
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
 use super::admin_state::AdminState;
-use super::authentication::Requester;
+use super::authentication::UserEditOrigin;
 use super::core::Core;
 use super::mesh_message::MeshMessage;
 use crate::config::RespConfig;
@@ -27,7 +30,7 @@ impl Core {
         let addresses = own_info.into_iter().flat_map(|it| [&it.client_address, &it.peer_address]);
         let names = HostNames::new(addresses.map(String::as_str));
         let security = &self.auth.security;
-        let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plain(Port::Admin));
+        let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plaintext(Port::Admin));
         self.admin_state().server.serve(stream, names, tls, accepts_plain);
     }
 
@@ -36,7 +39,7 @@ impl Core {
             Query::Authorize(login, responder) => self.authorize_admin_request(login, responder),
             Query::BackupSource(responder) => responder.answer(self.export_source()),
             Query::EditUsers { author, edit, responder } => {
-                self.edit_users(Requester::Admin(responder), (author, edit));
+                self.edit_users(UserEditOrigin::Admin(responder), (author, edit));
             }
             Query::GetReloadJob(responder) => {
                 let reloader = self.node.config.reloader.clone();
@@ -45,7 +48,7 @@ impl Core {
             Query::IsPasswordIgnored(responder) => {
                 responder.answer(self.auth.acl.borrow().ignores_initial_password());
             }
-            Query::HandshakeFailed => self.auth.handshakes.failure_count += 1,
+            Query::TlsHandshakeFailed => self.auth.handshakes.failure_count += 1,
             Query::Status { detail, responder } => {
                 let ticket = self.admin_state().pending_reports.register((responder, Vec::new()));
                 self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
@@ -76,10 +79,10 @@ impl Core {
                 let map = ShardMap::clone(self.peering.map());
                 responder.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
-            Query::Version(responder) => responder.answer(self.reactor.cluster_version()),
+            Query::ClusterVersion(responder) => responder.answer(self.reactor.cluster_version()),
             Query::PublishSample { output, encoded_digest } => {
-                let nodes = output.leader_zone();
-                if nodes != self.admin_state().last_sample.leader_zone() {
+                let nodes = output.leader_zone_nodes();
+                if nodes != self.admin_state().last_sample.leader_zone_nodes() {
                     self.mesh.broadcast(|| MeshMessage::LeaderZone(nodes.clone()));
                     self.step(Input::LeaderZone { nodes: &nodes });
                 }
@@ -89,8 +92,8 @@ impl Core {
             Query::LatestSample(reply) => reply.answer(self.admin_state().last_sample.clone()),
             Query::ClusterHealth { refresh_stale, responder } => {
                 if refresh_stale {
-                    self.peering.request_digests(self.now);
-                    self.pump_peering();
+                    self.peering.request_status_digests(self.now);
+                    self.handle_peering_output();
                 }
                 responder.answer(self.cluster_health());
             }
@@ -136,11 +139,14 @@ impl Core {
         }
     }
 
-    pub(super) fn status_report(&mut self, detail: Detail) -> CoreReport {
-        let slot_usage =
-            if detail == Detail::Usage { self.reactor.take_usage() } else { CoreUsage::default() };
+    pub(super) fn status_report(&mut self, detail: StatusDetail) -> CoreReport {
+        let slot_usage = if detail == StatusDetail::SlotUsage {
+            self.reactor.take_usage()
+        } else {
+            CoreUsage::default()
+        };
         CoreReport {
-            status: self.reactor.status(detail == Detail::Hashes),
+            status: self.reactor.status(detail == StatusDetail::StateHashes),
             io_backend: self.ring.backend(),
             system_calls: syscall_count::syscall_total(),
             connections: self.sockets.len(),
@@ -168,7 +174,7 @@ impl Core {
             incarnation: self.node.superblock.incarnation,
             version: env!("CARGO_PKG_VERSION"),
             smp: config.core_count(),
-            version_at_hand: self.reactor.imminent_version(self.node.clock.now()),
+            version_at_hand: self.reactor.expected_cluster_version(self.node.clock.now()),
             uptime_s: self.node.clock.uptime_seconds(),
             epoch: map.epoch,
             removed: map.node(config.node).is_none(),
@@ -176,10 +182,14 @@ impl Core {
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
             peers: self.peer_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
-            redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects),
+            redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects_clients),
             security: self.security_report(&cores),
-            keys: KeysReport::new(&map, sample.load_forecast, sample.plan_status.as_deref()),
-            outlook: sample.plan_status.clone(),
+            keys: KeyPlacementReport::new(
+                &map,
+                sample.load_forecast,
+                sample.master_response.as_deref(),
+            ),
+            outlook: sample.master_response.clone(),
             awaits_gathering: self.reactor.awaits_slot_concentration(),
             map,
             cores,
@@ -195,7 +205,7 @@ impl Core {
             wall_time: self.node.clock.wall_time(self.now),
             map,
             own_digest: sample.digest.clone(),
-            plan_status: sample.plan_status.clone(),
+            master_response: sample.master_response.clone(),
             peers: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }
@@ -205,11 +215,11 @@ impl Core {
         self.peering.nodes().iter().map(|(&node, peer)| PeerReport {
             node,
             up: peer.up,
-            watched: !peer.dormant,
+            watched: !peer.is_unmonitored,
             incarnation: peer.incarnation,
-            clock: peer.clock,
+            clock: peer.clock_offset,
             round_trip: peer.round_trip,
-            down_s: self.now.since(peer.lost_at).0 / 1_000_000,
+            down_s: self.now.since(peer.down_since).0 / 1_000_000,
             losses: peer.down_count,
             knows: self.reactor.version_supported_by(node).map(|it| it.0),
             serves_redis: peer.resp_address.is_some(),
@@ -221,13 +231,13 @@ impl Core {
         self.admin_state().shared_map(&map)
     }
 
-    /// Returns a node's identity. If `accept` is given, first accepts it as the node's incarnation.
+    /// Returns `node`'s accepted and rejected incarnations (data directory IDs), after accepting `accept`, if given.
     fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> IdentityResult {
         if let Some(incarnation) = accept {
             let time = (self.now, self.node.clock.wall_time(self.now));
             let mut peers_file = PeersFile(&self.node.config.data_dir);
             self.peering.replace_incarnation(time, node, incarnation, &mut peers_file)?;
-            self.pump_peering();
+            self.handle_peering_output();
         }
         let known = self.peering.incarnations().known(node);
         let refused =

@@ -19,12 +19,12 @@ pub(super) struct AuthState {
     pub(super) security: Arc<Security>,
     /// The user table and the log of denied requests, shared with the gateway.
     pub(super) acl: Rc<RefCell<Acl>>,
-    /// The login of each socket of `Role::Client`.
+    /// The authenticated user of each native client's connection.
     pub(super) client_logins: Map<Token, NativeClient>,
     pub(super) handshakes: Handshakes,
 
     // The following fields are used on core 0 only.
-    pub(super) user_editor: UsersEditor<Requester>,
+    pub(super) user_editor: UsersEditor<UserEditOrigin>,
     /// Admin requests deferred until the user table is up to date.
     pub(super) deferred_queries: Vec<Query>,
     /// The group and requesting user of each pending membership change, by request ID.
@@ -33,12 +33,12 @@ pub(super) struct AuthState {
     /// Whether the configured password has been compared with the stored users.
     pub(super) has_compared_password: bool,
     /// The user table version that was last checked for invalid settings.
-    pub(super) checked_version: u64,
+    pub(super) checked_users_version: u64,
 }
 
 /// The requester of a pending change to the user table.
-pub(super) enum Requester {
-    /// The gateway of the given core, with its request ID.
+pub(super) enum UserEditOrigin {
+    /// The change was requested through the gateway on the given core, under the given request ID.
     Gateway(CoreId, u64),
     Admin(Responder<EditAnswer>),
 }
@@ -50,7 +50,7 @@ pub(super) struct Handshakes {
     sockets: BTreeMap<u64, Token>,
     arrival_order: BTreeMap<Token, u64>,
     /// The number of TLS handshake reads in this event-loop turn.
-    pub(super) reads_this_turn: usize,
+    pub(super) tls_reads_this_turn: usize,
     /// The number of failed TLS handshakes and rejected plaintext connections.
     pub(super) failure_count: u64,
 }
@@ -70,14 +70,14 @@ impl AuthState {
             change_authors: VecMap::new(),
             warned_no_password: false,
             has_compared_password: false,
-            checked_version: 0,
+            checked_users_version: 0,
         }
     }
 }
 
 impl Handshakes {
-    /// Adds a handshake. Returns the oldest one, to be ended, if there are now more than `max`:
-    /// refusing the newest would let idle sockets lock all clients out.
+    /// Tracks a socket during its handshake. Returns the oldest one, whose handshake must be aborted, if there are now
+    /// more than `max`: refusing the newest would let idle sockets lock all clients out.
     pub(super) fn begin(&mut self, token: Token, max: usize) -> Option<Token> {
         let number = self.sockets.last_key_value().map_or(0, |(last, _)| last + 1);
         self.sockets.insert(number, token);
@@ -89,7 +89,7 @@ impl Handshakes {
         self.arrival_order.contains_key(&token)
     }
 
-    pub(super) fn end(&mut self, token: Token) {
+    pub(super) fn remove(&mut self, token: Token) {
         if let Some(number) = self.arrival_order.remove(&token) {
             self.sockets.remove(&number);
         }

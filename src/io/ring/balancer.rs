@@ -28,7 +28,8 @@ impl ConnectionBalancer {
     pub(super) fn next_core(&mut self, map: &ShardMap, node: NodeId, smp: u16) -> CoreId {
         if self.epoch.replace(map.epoch) != Some(map.epoch) {
             let owners = map.owning_groups();
-            let executes = |core| map.groups_on(node, core, smp).any(|it| owners.contains(&it.id));
+            let executes =
+                |core| map.groups_on_core(node, core, smp).any(|it| owners.contains(&it.id));
             self.eligible_cores = eligible_cores(smp, executes);
         }
         self.cursor = (self.cursor + 1) % self.eligible_cores.len();

@@ -21,14 +21,14 @@ use crate::system::WaitParams;
 
 /// Under high load, a client that sends within this time of a reply is assumed to have waited for it.
 const THINK_TIME_MAX: Micros = Micros::from_millis(2);
-/// The score at which a client is assumed to send right after each reply. Scores are capped at twice this.
-const CLOSED_LOOP_SCORE: u8 = 8;
+/// The `closed_loop_score` at which a client is assumed to send right after each reply; half the maximum score.
+const CLOSED_LOOP_THRESHOLD: u8 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct RequestPattern {
-    /// The confidence that the client is closed-loop. It rises when the gap after a reply is shorter than the request's
-    /// latency, or than `THINK_TIME_MAX` under high load. It falls when the client pauses or sends without waiting for
-    /// a reply.
+    /// The confidence that the client is closed-loop (sends a request right after each reply). It rises when the gap
+    /// after a reply is shorter than the request's latency, or than `THINK_TIME_MAX` under high load. It falls when the
+    /// client pauses or sends without waiting for a reply.
     closed_loop_score: u8,
     last_request_at: Time,
     /// The time and `ReplyBatch` number of the last reply, until the client's next request.
@@ -43,18 +43,18 @@ pub(super) struct RequestBatcher<C> {
     delayed_requests: DelayedRequests<C>,
     /// The replication round being collected, timed from its first request.
     next_round: ReplicationRound,
-    /// Whether the next round has a request that must not be delayed.
-    has_urgent: bool,
+    /// Whether the next replication round has a request that must not be delayed.
+    has_urgent_request: bool,
     /// The previous replication round, with its start time and the number of unanswered clients.
     in_flight_round: ReplicationRound,
     reply_batch: ReplyBatch,
-    round_time: RoundTime,
+    replication_time: RoundTime,
     /// The moving average of the time between requests.
     request_interval: RoundTime,
     last_request_at: Time,
 }
 
-/// Delayed requests in arrival order.
+/// The client requests that are delayed to be replicated as one batch, in arrival order.
 #[derive(Debug)]
 pub(super) struct DelayedRequests<C> {
     /// The concatenated requests. Each is word-aligned, as frames must be.
@@ -69,11 +69,11 @@ struct ReplicationRound {
     client_count: u32,
 }
 
-/// A set of replies sent at about the same time.
+/// Replies sent at about the same time, tracked so that their clients' next requests can be batched.
 #[derive(Debug, Default)]
 struct ReplyBatch {
     number: u64,
-    /// The number of closed-loop clients whose next request is expected before `deadline`.
+    /// The number of clients that got these replies and are expected to send another request before `deadline`.
     awaited_clients: u32,
     deadline: Time,
 }
@@ -83,10 +83,10 @@ impl<C: Copy> RequestBatcher<C> {
         Self {
             delayed_requests: DelayedRequests::default(),
             next_round: ReplicationRound { number: 1, ..ReplicationRound::default() },
-            has_urgent: false,
+            has_urgent_request: false,
             in_flight_round: ReplicationRound::default(),
             reply_batch: ReplyBatch::default(),
-            round_time: RoundTime::default(),
+            replication_time: RoundTime::default(),
             request_interval: RoundTime::default(),
             last_request_at: Time::default(),
         }
@@ -97,13 +97,13 @@ impl<C: Copy> RequestBatcher<C> {
         let round = &mut self.in_flight_round;
         if pattern.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
             round.client_count -= 1;
-            self.round_time.note(now.since(round.started_at));
+            self.replication_time.note(now.since(round.started_at));
         } else if pattern.last_reply.is_none() {
-            self.round_time.note(now.since(pattern.last_request_at));
+            self.replication_time.note(now.since(pattern.last_request_at));
         }
         if pattern.last_reply.is_none() {
             if self.reply_batch.awaited_clients == 0 || now >= self.reply_batch.deadline {
-                let deadline = now + Micros(self.round_time.get().0 / 2);
+                let deadline = now + Micros(self.replication_time.get().0 / 2);
                 let number = self.reply_batch.number + 1;
                 self.reply_batch = ReplyBatch { number, awaited_clients: 0, deadline };
             }
@@ -114,7 +114,7 @@ impl<C: Copy> RequestBatcher<C> {
 
     /// Delays `request` if batching is worthwhile, and returns whether it did. Otherwise the caller must serve it after
     /// the already delayed requests.
-    pub(super) fn delay(
+    pub(super) fn try_delay_request(
         &mut self,
         now: Time,
         client: C,
@@ -126,12 +126,12 @@ impl<C: Copy> RequestBatcher<C> {
         self.record_request(now, pattern);
         let is_high_load = self.is_high_load(per_round);
         let fits = self.delayed_requests.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
-        self.has_urgent =
+        self.has_urgent_request =
             !((pattern.is_closed_loop() || is_high_load) && fits && self.deadline() > now);
-        if !self.has_urgent {
+        if !self.has_urgent_request {
             self.delayed_requests.push(client, request);
         }
-        !self.has_urgent
+        !self.has_urgent_request
     }
 
     /// Starts the next replication round if it is due, after a turn's input. If this returns `true`, the caller must
@@ -142,7 +142,7 @@ impl<C: Copy> RequestBatcher<C> {
             self.in_flight_round = ReplicationRound { started_at: now, ..self.next_round };
             let number = self.next_round.number + 1;
             self.next_round = ReplicationRound { number, ..ReplicationRound::default() };
-            self.has_urgent = false;
+            self.has_urgent_request = false;
         }
         begins
     }
@@ -152,13 +152,13 @@ impl<C: Copy> RequestBatcher<C> {
     }
 
     /// Returns the event loop's wait parameters while requests are expected or delayed.
-    pub(super) fn wait_hint(&self, now: Time) -> Option<WaitParams> {
+    pub(super) fn wait_params(&self, now: Time) -> Option<WaitParams> {
         let ReplyBatch { awaited_clients, deadline, .. } = self.reply_batch;
         // Wake only when all expected requests have arrived, since replication waits for them anyway.
         let expects_many = awaited_clients > 1
             && deadline > now
             && self.in_flight_round.client_count == 0
-            && self.round_time.is_short();
+            && self.replication_time.is_short();
         let min_events = if expects_many { awaited_clients } else { 1 };
         let due = (self.next_round.client_count > 0)
             .then(|| self.deadline())
@@ -177,7 +177,7 @@ impl<C: Copy> RequestBatcher<C> {
                 || think_time <= THINK_TIME_MAX && self.is_high_load(2);
             let step = if is_prompt { 1 } else { -1 };
             let score = pattern.closed_loop_score.saturating_add_signed(step);
-            pattern.closed_loop_score = score.min(2 * CLOSED_LOOP_SCORE);
+            pattern.closed_loop_score = score.min(2 * CLOSED_LOOP_THRESHOLD);
         } else if is_new {
             pattern.closed_loop_score /= 2;
         }
@@ -198,23 +198,24 @@ impl<C: Copy> RequestBatcher<C> {
     fn deadline(&self) -> Time {
         let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
         match (self.in_flight_round.client_count, self.reply_batch.awaited_clients) {
-            _ if self.has_urgent || !self.round_time.is_short() => Time(0),
+            _ if self.has_urgent_request || !self.replication_time.is_short() => Time(0),
             (0, 0) => Time(0),
             (0, _) => latest.min(self.reply_batch.deadline),
-            // Bound the wait, because a client may have disconnected or its group may be stuck.
-            _ => latest.min(self.in_flight_round.started_at + Micros(4 * self.round_time.get().0)),
+            // Limit the wait for the previous batch's replies, because a client may have left or its group may be stuck.
+            _ => latest
+                .min(self.in_flight_round.started_at + Micros(4 * self.replication_time.get().0)),
         }
     }
 
     /// Whether more than `per_round` requests arrive during an average replication round.
     fn is_high_load(&self, per_round: u64) -> bool {
-        self.request_interval.get().0 * per_round < self.round_time.get().0
+        self.request_interval.get().0 * per_round < self.replication_time.get().0
     }
 }
 
 impl RequestPattern {
     const fn is_closed_loop(&self) -> bool {
-        self.closed_loop_score >= CLOSED_LOOP_SCORE
+        self.closed_loop_score >= CLOSED_LOOP_THRESHOLD
     }
 }
 

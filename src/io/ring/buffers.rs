@@ -22,8 +22,8 @@ use std::rc::Rc;
 
 use super::role::Role;
 
-/// The lowest limit on the bytes that a core's client connections may hold.
-const CLIENT_LIMIT_MIN: u64 = 32 << 20;
+/// The lower bound of the per-core limit on bytes buffered for client connections.
+const CLIENT_BUFFER_LIMIT_MIN: u64 = 32 << 20;
 
 /// The total unsent bytes allowed on peer links. Above it, each link is limited to an equal share.
 const LINK_BYTES_MAX: usize = 256 << 20;
@@ -37,15 +37,15 @@ pub(super) struct BufferTotals {
 /// The bytes buffered by one connection, included in the core's total until this is dropped.
 #[derive(Debug)]
 pub(super) struct BufferUsage {
-    total: Rc<Cell<usize>>,
+    core_total_bytes: Rc<Cell<usize>>,
     bytes: usize,
 }
 
 impl BufferTotals {
-    /// Creates the usage counter for a new connection. Its role may change, but never from client to peer.
-    pub(super) fn track(&self, role: Role) -> BufferUsage {
+    /// Creates the buffered-bytes counter for a new connection. Its role may change, but never from client to peer.
+    pub(super) fn track_connection(&self, role: Role) -> BufferUsage {
         let total = if role.is_client() { &self.client_bytes } else { &self.peer_bytes };
-        BufferUsage { total: total.clone(), bytes: 0 }
+        BufferUsage { core_total_bytes: total.clone(), bytes: 0 }
     }
 
     pub(super) fn client_bytes(&self) -> usize {
@@ -64,7 +64,7 @@ impl BufferTotals {
 
 impl BufferUsage {
     pub(super) fn set(&mut self, bytes: usize) {
-        self.total.set(self.total.get() - self.bytes + bytes);
+        self.core_total_bytes.set(self.core_total_bytes.get() - self.bytes + bytes);
         self.bytes = bytes;
     }
 
@@ -81,7 +81,7 @@ impl Drop for BufferUsage {
 
 /// The most bytes that a core's client connections may hold, given its share of `--memory`.
 pub(super) fn client_bytes_max(memory: u64) -> usize {
-    usize::try_from((memory / 4).max(CLIENT_LIMIT_MIN)).unwrap_or(usize::MAX)
+    usize::try_from((memory / 4).max(CLIENT_BUFFER_LIMIT_MIN)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -91,8 +91,8 @@ mod tests {
     #[test]
     fn usage_counts_toward_the_total_until_dropped() {
         let buffers = BufferTotals::default();
-        let mut one = buffers.track(Role::ClientGreeting);
-        let mut other = buffers.track(Role::Client);
+        let mut one = buffers.track_connection(Role::ClientGreeting);
+        let mut other = buffers.track_connection(Role::Client);
         one.set(100);
         other.set(50);
         one.set(30);
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn link_keeps_its_share_when_other_links_are_full() {
         let buffers = BufferTotals::default();
-        let mut slow = buffers.track(Role::Peer);
+        let mut slow = buffers.track_connection(Role::Peer);
         assert!(!buffers.is_link_full(LINK_BYTES_MAX, 4));
         slow.set(LINK_BYTES_MAX + 1);
         assert!(buffers.is_link_full(LINK_BYTES_MAX + 1, 4));

@@ -12,7 +12,7 @@ use sunstar_wire::handshake::ClientHello;
 use super::core::Core;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
-use super::socket::Detached;
+use super::socket::DetachedSocket;
 use super::sockets::Token;
 use crate::security::Port;
 
@@ -24,7 +24,7 @@ impl Core {
         let skipped_port =
             (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
         let budget = self.descriptor_budget();
-        let keep = |port, Detached { stream, fd_permit, .. }: &mut Detached| {
+        let keep = |port, DetachedSocket { stream, fd_permit, .. }: &mut DetachedSocket| {
             let within_budget = budget.allows_socket(port, stream);
             if within_budget && matches!(port, Port::Client | Port::Resp) {
                 *fd_permit = self.node.fd_permits.try_acquire(1, budget);
@@ -52,7 +52,7 @@ impl Core {
                     self.serve_admin_connection(detached.stream);
                     continue;
                 }
-                // A core that is still loading would leave the connection unanswered.
+                // Distribute connections only once all cores are loaded, because a loading core would not answer them.
                 Port::Resp if skipped_port.is_none() => {
                     self.balancer.next_core(self.peering.map(), config.node, config.core_count())
                 }
@@ -66,7 +66,7 @@ impl Core {
         }
     }
 
-    pub(super) fn start_handshake(&mut self, detached: Detached, port: Port) {
+    pub(super) fn start_handshake(&mut self, detached: DetachedSocket, port: Port) {
         let is_unidentified = detached.fd_permit.is_none();
         let Some(token) = self.sockets.insert(detached, Role::Arriving(port)) else { return };
         if is_unidentified {
@@ -75,7 +75,7 @@ impl Core {
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.abort_handshake(oldest, &CloseReason::HandshakeLimit);
         }
-        self.client_deadlines.begin(self.now, token);
+        self.client_deadlines.start_handshake(self.now, token);
         if self.auth.security.tls.is_none() {
             self.start_protocol(token, port);
         }
@@ -104,7 +104,7 @@ impl Core {
         let socket = self.sockets.get(token);
         let is_silent_resp =
             socket.is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tls.is_none());
-        if is_silent_resp && self.auth.security.accepts_plain(Port::Resp) {
+        if is_silent_resp && self.auth.security.accepts_plaintext(Port::Resp) {
             self.start_protocol(token, Port::Resp);
         } else {
             self.close(token, reason);
@@ -116,7 +116,7 @@ impl Core {
         match port {
             Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
             Port::Resp => {
-                self.auth.handshakes.end(token);
+                self.auth.handshakes.remove(token);
                 self.sockets.set_role(token, Role::Resp);
                 self.resp_connected(token);
             }
@@ -129,9 +129,9 @@ impl Core {
     }
 
     /// Detaches a socket after its handshake. `rest` holds the bytes read beyond the handshake.
-    pub(super) fn detach_socket(&mut self, token: Token, rest: &[u8]) -> Option<Detached> {
-        self.auth.handshakes.end(token);
-        if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_drained()) {
+    pub(super) fn detach_socket(&mut self, token: Token, rest: &[u8]) -> Option<DetachedSocket> {
+        self.auth.handshakes.remove(token);
+        if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_write_idle()) {
             self.close(token, &CloseReason::TooSlow(socket.unsent_bytes()));
         }
         self.sockets.detach(token, rest)
@@ -163,10 +163,14 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn adopt_client(&mut self, mut handed: Detached, credentials: Option<&Credentials>) {
+    pub(super) fn adopt_client(
+        &mut self,
+        mut handed: DetachedSocket,
+        credentials: Option<&Credentials>,
+    ) {
         let address = handed.address;
-        // Other nodes' connections have reserved descriptors and need no permit. A client that falsely claims to be a
-        // node fails to log in.
+        // Other nodes' connections use reserved file descriptors, outside the client limit. A client that falsely
+        // claims to be a node fails to log in.
         let (node_user, _) = self.auth.acl.borrow().node_credentials();
         let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
         handed.fd_permit.take_if(|_| is_node);
@@ -190,13 +194,13 @@ impl Core {
     }
 
     /// Closes clients whose deadline passed during the handshake or while half-closed.
-    pub(super) fn expire_clients(&mut self) {
+    pub(super) fn close_expired_clients(&mut self) {
         while let Some(token) = self.client_deadlines.pop_due(self.now) {
             match self.sockets.get(token).map(|it| (it.role, it.reported_eof.is_some())) {
                 Some((Role::Arriving(_) | Role::ClientGreeting | Role::Parted, _)) => {
                     self.abort_handshake(token, &Ending::HandshakeTimeout.into());
                 }
-                Some((Role::Client, true)) => self.update_output(token, |socket| {
+                Some((Role::Client, true)) => self.update_socket_output(token, |socket| {
                     socket.pending_replies = 0;
                     Ok(())
                 }),

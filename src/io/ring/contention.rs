@@ -9,13 +9,13 @@ const SAMPLE_TURNS_MIN: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct CpuContention {
-    /// The event-loop turns in the current measurement, incremented by the core.
+    /// The number of event-loop iterations since the current measurement of CPU wait time began.
     pub(super) loop_turns: u64,
     started_at: Time,
     /// The thread's total run-queue wait at the start of the measurement, if known.
-    wait_at_start: Option<Micros>,
+    cpu_wait_at_start: Option<Micros>,
     /// Caches, for one map epoch, whether more than one group owns slots.
-    is_multi_group: Option<(u64, bool)>,
+    slots_span_groups: Option<(u64, bool)>,
 }
 
 impl CpuContention {
@@ -32,20 +32,20 @@ impl CpuContention {
         if self.loop_turns < SAMPLE_TURNS_MIN || now.since(self.started_at) < SAMPLE_TIME_MIN {
             return None;
         }
-        let queued = self.is_multi_group(map).then(queued).flatten();
+        let queued = self.slots_span_groups(map).then(queued).flatten();
         Some(self.end_measurement(now, queued))
     }
 
     fn end_measurement(&mut self, now: Time, queued: Option<Micros>) -> Micros {
-        let (before, turns) = (self.wait_at_start, self.loop_turns);
-        (self.started_at, self.wait_at_start, self.loop_turns) = (now, queued, 0);
+        let (before, turns) = (self.cpu_wait_at_start, self.loop_turns);
+        (self.started_at, self.cpu_wait_at_start, self.loop_turns) = (now, queued, 0);
         let waited = before.zip(queued).map_or(0, |(before, it)| it.0.saturating_sub(before.0));
         Micros(waited / turns)
     }
 
-    fn is_multi_group(&mut self, map: &ShardMap) -> bool {
-        self.is_multi_group.take_if(|(epoch, _)| *epoch != map.epoch);
-        self.is_multi_group.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
+    fn slots_span_groups(&mut self, map: &ShardMap) -> bool {
+        self.slots_span_groups.take_if(|(epoch, _)| *epoch != map.epoch);
+        self.slots_span_groups.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
     }
 }
 

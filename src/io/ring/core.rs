@@ -102,7 +102,7 @@ pub(crate) struct CoreParts {
     pub(crate) mesh: Mesh,
     pub(crate) disk: Disk,
     pub(crate) listeners: Listeners,
-    pub(crate) incarnations: Incarnations,
+    pub(crate) peer_incarnations: Incarnations,
 }
 
 impl Core {
@@ -111,13 +111,13 @@ impl Core {
     /// # Errors
     /// If the system refuses a descriptor or a thread.
     pub(crate) fn new(id: CoreId, node: Arc<NodeShared>, parts: CoreParts) -> io::Result<Self> {
-        let CoreParts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
+        let CoreParts { reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
         let settings = Settings {
             cluster: config.cluster,
-            founding_config: config.founding.filter(|_| config.initial_groups > 0),
+            founding_config: config.bootstrap.filter(|_| config.initial_groups > 0),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,
@@ -148,7 +148,7 @@ impl Core {
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
             purge_policy: PurgePolicy::default(),
-            peering: Peering::new(node.clock.now(), settings, map, incarnations),
+            peering: Peering::new(node.clock.now(), settings, map, peer_incarnations),
             batcher: RequestBatcher::new(),
             stop_progress: StopProgress::default(),
             map_writer: (id == CoreId(0))

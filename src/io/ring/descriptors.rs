@@ -29,7 +29,7 @@ const FILES_PER_CORE: u64 = 12;
 const ADMIN_CONNECTIONS: u64 = 64;
 
 /// The descriptors reserved for connections with nodes that are not yet in the shard map.
-const JOIN_CONNECTIONS: u64 = 16;
+const JOINING_NODE_FDS: u64 = 16;
 
 /// The lowest limit on connections that await their handshake, per port and core.
 const HANDSHAKE_LIMIT_MIN: u64 = 8;
@@ -55,7 +55,7 @@ pub(super) struct FdBudget {
     /// The maximum number of descriptors for all clients combined.
     clients_max: u64,
     /// The maximum number of connections per port that are not yet identified as client or node.
-    unidentified_max: u64,
+    unidentified_sockets_max: u64,
     core_count: u64,
 }
 
@@ -71,7 +71,7 @@ impl FdBudget {
         // A core communicates with its counterpart, and with other cores if groups exchange slots or nodes differ in
         // core count.
         let links =
-            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
+            JOINING_NODE_FDS + 2 * other_nodes + 2 * (cores * remote_cores).min(ends + group_count);
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
         let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
@@ -82,12 +82,12 @@ impl FdBudget {
             admin_fd_limit: limit - files - peers,
             client_fd_limit: limit - files - peers - admin,
             clients_max: shared - (links + forwards).min(shared / 3 * 2),
-            unidentified_max: spare / 8,
+            unidentified_sockets_max: spare / 8,
             core_count: cores,
         }
     }
 
-    /// Whether the descriptor number of an inbound or outbound `socket` is below the limit for `port`.
+    /// Whether `socket`'s file descriptor number is below the limit for `port`, which keeps others in reserve.
     pub(super) fn allows_socket(self, port: Port, socket: &impl AsRawFd) -> bool {
         let ceiling = match port {
             Port::Peer => self.peer_fd_limit,
@@ -98,7 +98,7 @@ impl FdBudget {
     }
 }
 
-/// Counts the descriptors of a node's clients, on all cores.
+/// The number of file descriptors reserved for a node's clients, shared by all cores to enforce the limit.
 #[derive(Debug, Default)]
 pub(super) struct FdPermits(Arc<AtomicU64>);
 
@@ -147,8 +147,8 @@ impl<S: Copy> UnidentifiedSockets<S> {
     ) -> Option<S> {
         // The peer port's limit is not divided among the cores, because only core 0 accepts there.
         let (queue, max) = match port {
-            Port::Peer => (&mut self.at_peer_port, budget.unidentified_max),
-            _ => (&mut self.at_client_port, budget.unidentified_max / budget.core_count),
+            Port::Peer => (&mut self.at_peer_port, budget.unidentified_sockets_max),
+            _ => (&mut self.at_client_port, budget.unidentified_sockets_max / budget.core_count),
         };
         while queue.pop_front_if(|oldest| !is_silent(*oldest)).is_some() {}
         queue.push_back(socket);

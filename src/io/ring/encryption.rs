@@ -35,7 +35,7 @@ impl Core {
                 let tunnel = if is_peer { tls.accept_node() } else { tls.accept_client() };
                 socket.tls = Some(Box::new(tunnel));
             }
-            _ if security.accepts_plain(port) => self.start_protocol(token, port),
+            _ if security.accepts_plaintext(port) => self.start_protocol(token, port),
             _ => {
                 self.send(token, tls_required_reply(port));
                 return self.fail_handshake(token, &CloseReason::TlsRequired);
@@ -85,7 +85,7 @@ impl Core {
             self.apply_security(security);
             let is_ignored = self.auth.acl.borrow().ignores_initial_password();
             if is_ignored && self.auth.security.auth_policy.initial_password != before {
-                UnappliedSetting::password().log();
+                UnappliedSetting::password_ignored().log();
             }
         }
     }
@@ -98,9 +98,10 @@ impl Core {
             for token in self.sockets.matching_tokens(|socket| socket.tls.is_none()) {
                 self.peering.redial(self.now, token);
             }
-            self.pump_peering();
+            self.handle_peering_output();
         }
-        let forbids = |role: Role| role.port().is_some_and(|port| !security.accepts_plain(port));
+        let forbids =
+            |role: Role| role.port().is_some_and(|port| !security.accepts_plaintext(port));
         for token in
             self.sockets.matching_tokens(|socket| socket.tls.is_none() && forbids(socket.role))
         {

@@ -20,12 +20,12 @@ pub(super) struct BackgroundWriter<W> {
     label: &'static str,
     worker: Worker<W>,
     /// The results of writes: `Ok` if durable, `Err` if the disk was full.
-    results: Receiver<Result<W, W>>,
+    write_results: Receiver<Result<W, W>>,
     is_busy: bool,
     /// The next version of the file to write. Queuing a newer version replaces it.
     pending_write: Option<W>,
     /// The earliest time of the next write, after the disk was full.
-    not_before: Time,
+    retry_at: Time,
 }
 
 impl<W: Clone + Send + 'static> BackgroundWriter<W> {
@@ -35,7 +35,7 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
         config: &NodeConfig,
         notifier: &Arc<Notifier>,
     ) -> io::Result<Self> {
-        let (mailbox, results) = Mailbox::new(notifier);
+        let (mailbox, write_results) = Mailbox::new(notifier);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
         let worker = Worker::start(label, move |write, _| {
             mailbox.post(match store(&directory, cluster, &write) {
@@ -44,8 +44,8 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
                 Err(error) => die(&format!("keeping the {label}"), &error),
             });
         })?;
-        let not_before = Time(0);
-        Ok(Self { label, worker, results, is_busy: false, pending_write: None, not_before })
+        let retry_at = Time(0);
+        Ok(Self { label, worker, write_results, is_busy: false, pending_write: None, retry_at })
     }
 
     pub(super) fn queue(&mut self, now: Time, write: W) {
@@ -53,13 +53,13 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
         self.start_next_write(now);
     }
 
-    /// Returns the file version whose write has become durable, if any, and begins the next write.
+    /// Returns the shard map or user table write that has become durable, if any, and starts the next one.
     pub(super) fn poll(&mut self, now: Time) -> Option<W> {
-        let done = self.results.try_recv().ok();
+        let done = self.write_results.try_recv().ok();
         self.is_busy &= done.is_none();
         if let Some(Err(write)) = &done {
             tracing::warn!("the disk is full: no room for the {}", self.label);
-            self.not_before = now + DISK_FULL_RETRY_DELAY;
+            self.retry_at = now + DISK_FULL_RETRY_DELAY;
             self.pending_write.get_or_insert_with(|| write.clone());
         }
         self.start_next_write(now);
@@ -67,8 +67,7 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
     }
 
     fn start_next_write(&mut self, now: Time) {
-        if let Some(write) = self.pending_write.take_if(|_| !self.is_busy && now >= self.not_before)
-        {
+        if let Some(write) = self.pending_write.take_if(|_| !self.is_busy && now >= self.retry_at) {
             self.is_busy = true;
             self.worker.submit(write);
         }

@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use rustix::event::{Timespec, epoll};
 use sunstar_base::{Micros, Time};
 
-use super::socket::Detached;
+use super::socket::DetachedSocket;
 use crate::security::Port;
 use crate::system::{Interest, Notifier, Ring, die, syscall_count};
 
@@ -117,8 +117,8 @@ impl Acceptor {
         &mut self,
         now: Time,
         skipped_port: Option<Port>,
-        mut keep: impl FnMut(Port, &mut Detached) -> bool,
-    ) -> Vec<(Port, Detached)> {
+        mut keep: impl FnMut(Port, &mut DetachedSocket) -> bool,
+    ) -> Vec<(Port, DetachedSocket)> {
         let mut accepted = Vec::new();
         self.has_pending = skipped_port.is_some();
         'listeners: for (port, listener) in
@@ -128,7 +128,7 @@ impl Acceptor {
                 syscall_count::count_syscall();
                 match listener.accept() {
                     Ok((stream, address)) => {
-                        let mut detached = Detached::new(stream, address);
+                        let mut detached = DetachedSocket::new(stream, address);
                         if keep(port, &mut detached) {
                             accepted.push((port, detached));
                         } else {

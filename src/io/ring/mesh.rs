@@ -52,9 +52,9 @@ impl CoreWaker {
 pub(crate) struct Mesh {
     own_core: CoreId,
     wakers: Arc<[CoreWaker]>,
-    /// The rings from other cores, by sender; `None` for this core.
+    /// The message queues from other cores, indexed by source core; `None` for this core.
     receivers: Vec<Option<RingReceiver>>,
-    /// The rings to other cores, by receiver; `None` for this core.
+    /// The message queues to other cores, indexed by destination core; `None` for this core.
     senders: Vec<Option<RingSender>>,
     /// Whether any message was pushed since the last `flush`, or is still in an overflow queue.
     needs_flush: bool,
@@ -65,7 +65,7 @@ struct RingSender {
     ring: Producer<MeshMessage>,
     /// The messages that did not fit in the ring, oldest first. New messages queue behind them.
     overflow: VecDeque<MeshMessage>,
-    /// Whether a message was pushed since the last `flush`.
+    /// Whether the receiving core may need waking, because a message was queued since the last `flush`.
     needs_wake: bool,
     /// The bytes of client requests and replies in `ring` and `overflow`.
     queued_bytes: Arc<AtomicUsize>,
@@ -133,8 +133,8 @@ impl Mesh {
         sender.send(message);
     }
 
-    /// Whether `bytes` more for core `to` would exceed the limit. `send` does not enforce the limit, since some
-    /// messages cannot be rejected.
+    /// Whether queueing `bytes` more for core `to` would exceed the queue's byte limit. `send` does not enforce the
+    /// limit, since some messages cannot be rejected.
     pub(super) fn is_full(&self, to: CoreId, bytes: usize) -> bool {
         let sender = self.senders[usize::from(to.0)].as_ref();
         let load = sender.map_or(0, |sender| sender.queued_bytes.load(Ordering::Relaxed));
@@ -150,7 +150,7 @@ impl Mesh {
         }
     }
 
-    /// Pushes overflowed messages, and wakes every sleeping core that has new messages.
+    /// Retries the messages that did not fit in their queues, and wakes every sleeping core that has new messages.
     pub(super) fn flush(&mut self, ring: &mut Ring) {
         if !std::mem::take(&mut self.needs_flush) {
             return;

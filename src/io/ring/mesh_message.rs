@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sunstar_acl::{Edit, EditAnswer};
-use sunstar_admin::Detail;
+use sunstar_admin::StatusDetail;
 use sunstar_base::{GroupId, NodeId, PeerCore};
 use sunstar_client::Credentials;
 use sunstar_metrics::CoreReport;
@@ -12,17 +12,17 @@ use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use sunstar_resp::Message;
 use sunstar_wire::client::LocalReply;
 
-use super::socket::Detached;
+use super::socket::DetachedSocket;
 use crate::security::Security;
 
 pub(super) enum MeshMessage {
     ToReactor(CoreMessage),
     /// A native client's socket after its handshake, sent to the core that owns its group.
-    ClientSocket(Detached, Option<Box<Credentials>>),
+    ClientSocket(DetachedSocket, Option<Box<Credentials>>),
     /// A Redis client's socket, just accepted.
-    RespClient(Detached),
+    RespClient(DetachedSocket),
     /// A peer's socket after its handshake, sent to the core that the peer requested.
-    PeerSocket(Detached, PeerCore),
+    PeerSocket(DetachedSocket, PeerCore),
     /// From core 0: a change in the state of other nodes.
     PeerUpdate(PeerEvent),
     ToGateway(Box<Message>),
@@ -43,7 +43,7 @@ pub(super) enum MeshMessage {
     /// From core 0: a request for this core's status report.
     StatusRequest {
         ticket: u64,
-        detail: Detail,
+        detail: StatusDetail,
     },
     /// To core 0: a core's report for the status.
     Status {
@@ -58,7 +58,7 @@ pub(super) enum MeshMessage {
     },
     /// To core 0: the response to an admin query.
     AdminAnswer(Box<AdminAnswer>),
-    /// To core 0: the admin query with this ticket will never be answered.
+    /// To core 0: the admin query with this request ID will never be answered.
     AdminQueryDropped(u64),
 }
 

@@ -62,7 +62,7 @@ impl MetricCounters {
 
 impl Core {
     /// Records the gateway's attempt to connect to `address`, if that belongs to a node that is up.
-    pub(super) fn count_dial(&mut self, connection: ConnectionId, address: &str) {
+    pub(super) fn record_dial_attempt(&mut self, connection: ConnectionId, address: &str) {
         let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);
         if let Some((node, since)) =
             node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)))
@@ -78,10 +78,10 @@ impl Core {
             busy_time: self.metrics.busy_time(),
             poll_time: self.metrics.poll_time,
             run_queue_time: self.metrics.run_queue_time(),
-            slot_locality: self.reactor.locality(),
+            slot_locality: self.reactor.slot_locality(),
             messages_sent: self.mesh.messages_sent,
-            log_write_times: self.disk.timer.durations,
-            oldest_write_age: self.disk.timer.oldest_write_age(),
+            log_write_times: self.disk.write_timer.durations,
+            oldest_write_age: self.disk.write_timer.oldest_write_age(),
             dropped_clients: self.metrics.dropped_clients,
             protocol_errors: self.metrics.protocol_errors,
             denials: self.denial_counts(),

@@ -14,7 +14,7 @@ use super::core::Core;
 use super::dialling::DialOrigin;
 use super::mesh_message::MeshMessage;
 use super::role::Role;
-use super::socket::Detached;
+use super::socket::DetachedSocket;
 use super::sockets::Token;
 use crate::data_dir::{PeersFile, record_rival};
 
@@ -22,7 +22,7 @@ use crate::data_dir::{PeersFile, record_rival};
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
 impl Core {
-    pub(super) fn pump_peering(&mut self) {
+    pub(super) fn handle_peering_output(&mut self) {
         while let Some(output) = self.peering.poll() {
             match output {
                 Output::Dial(dial, name) => self.dialler.look_up(DialOrigin::Peering(dial), name),
@@ -31,7 +31,12 @@ impl Core {
                 Output::Broadcast(update) => {
                     self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
-                Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
+                Output::NodeUp(ReachedNode {
+                    node,
+                    incarnation,
+                    is_first_incarnation: is_first,
+                    smp,
+                }) => {
                     self.step(Input::NodeUp { node, incarnation, is_first, smp });
                 }
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
@@ -44,9 +49,12 @@ impl Core {
         }
     }
 
-    /// Stops serving a cluster that was probably bootstrapped by mistake, because another one claims this node. Only
-    /// the operator may discard data.
-    fn handle_rival_cluster(&self, rival @ RivalCluster { cluster, caller, .. }: RivalCluster) {
+    /// Stops serving a cluster that was probably bootstrapped by mistake, because another cluster lists this node as a
+    /// member. Only the operator may discard data.
+    fn handle_rival_cluster(
+        &self,
+        rival @ RivalCluster { cluster, peer: caller, .. }: RivalCluster,
+    ) {
         if rival.allows_start_over(self.node.is_first_start) {
             let cluster = format!("{:016x}", cluster.0);
             tracing::warn!(cluster, %caller, "the cluster exists already: this node starts over as its member");
@@ -61,7 +69,7 @@ impl Core {
     /// Sends bytes to another node's core, queueing them until the link is up. Drops them if the link's buffer is full.
     pub(super) fn send_to_peer(&mut self, PeerSend { to, bytes }: PeerSend) {
         let Some((token, bytes)) = self.peering.route(self.now, to, bytes) else {
-            return self.pump_peering();
+            return self.handle_peering_output();
         };
         let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent_bytes);
         let is_full = self.sockets.buffer_totals.is_link_full(waiting, self.peering.link_count());
@@ -72,14 +80,14 @@ impl Core {
 
     /// Passes a handshake, ping or pong frame to `Peering`. `rest` holds the bytes read after it.
     pub(super) fn handle_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
-        self.auth.handshakes.end(token);
+        self.auth.handshakes.remove(token);
         let time = (self.now, self.node.clock.wall_time(self.now));
         let inbound =
             self.peering.on_frame(time, token, frame, &mut PeersFile(&self.node.config.data_dir));
         if self.peering.is_connected(token) {
             self.sockets.set_role(token, Role::Peer);
         }
-        self.pump_peering();
+        self.handle_peering_output();
         if let Some(InboundLink { from, core }) = inbound
             && let Some(detached) = self.detach_socket(token, rest)
         {
@@ -91,10 +99,10 @@ impl Core {
         }
     }
 
-    pub(super) fn adopt_link(&mut self, detached: Detached, from: PeerCore) {
+    pub(super) fn adopt_link(&mut self, detached: DetachedSocket, from: PeerCore) {
         if let Some(token) = self.sockets.insert(detached, Role::LinkIn(from)) {
             self.peering.add_inbound_link(self.now, token, from);
-            self.pump_peering();
+            self.handle_peering_output();
         }
     }
 
@@ -131,7 +139,7 @@ impl Core {
             }
             (DialOrigin::Gateway(_), _) => {}
         }
-        self.pump_peering();
+        self.handle_peering_output();
     }
 
     pub(super) fn adopt_map(&mut self, map: Rc<ShardMap>) {
@@ -143,6 +151,6 @@ impl Core {
             }
         }
         self.peering.adopt_map(self.now, map);
-        self.pump_peering();
+        self.handle_peering_output();
     }
 }

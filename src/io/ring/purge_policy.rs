@@ -2,14 +2,14 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The period over which a core's work is measured.
+/// The interval between checks of whether the core is idle enough to return free memory to the OS.
 const CHECK_INTERVAL: Micros = Micros::from_secs(2);
 
 /// A period counts as idle if the core's busy time is below the period's length divided by this.
 const IDLE_TO_BUSY_RATIO: u64 = 20;
 
-/// A purge scans all pages, so it runs only after usage has fallen `FREED_BYTES_MIN` bytes below its peak, or after
-/// `PURGE_AFTER_BUSY_TIME` of busy time.
+/// Returning free memory to the OS scans all allocator pages, so it runs only after usage has fallen `FREED_BYTES_MIN`
+/// bytes below its peak, or after `PURGE_AFTER_BUSY_TIME` of busy time.
 const FREED_BYTES_MIN: u64 = 4 << 20;
 const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
 
@@ -17,7 +17,7 @@ const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
 pub(super) struct PurgePolicy {
     /// The start time of the current measurement period, and the core's total busy time at that start.
     period_start: (Time, Micros),
-    /// The peak memory usage and the busy time of non-idle periods, both since the last purge.
+    /// The core's peak memory usage and its busy time in non-idle periods, since memory was last returned to the OS.
     peak_bytes: u64,
     busy_micros: u64,
 }
@@ -27,7 +27,7 @@ impl PurgePolicy {
         now.since(self.period_start.0) >= CHECK_INTERVAL
     }
 
-    /// Ends a measurement period and returns whether to purge. `busy` is the core's total busy time.
+    /// Ends a period and returns whether to release free memory to the OS. `busy` is the core's total busy time.
     pub(super) fn is_due(&mut self, now: Time, busy: Micros, used_bytes: u64) -> bool {
         let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
         let work = busy.0.saturating_sub(before.0);

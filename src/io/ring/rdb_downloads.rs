@@ -11,10 +11,10 @@ use super::core::Core;
 use super::descriptors::FdPermit;
 use super::role::CloseReason;
 use super::sockets::Token;
-use crate::rdb_export::{Chunk, Export};
+use crate::rdb_export::{Chunk, RdbExport};
 
 /// The unsent bytes on a client's socket at which sending the RDB file pauses.
-const BACKLOG_MAX: usize = 1 << 20;
+const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 /// How often a newline is sent while the RDB file is being created. Redis does this too, because proxies close idle
 /// connections.
@@ -34,27 +34,29 @@ const STALL_TIMEOUT_AT_LIMIT: Micros = Micros::from_secs(2);
 /// One client's `SYNC`. It outlives a disconnected client until the file has been created.
 pub(super) struct RdbDownload {
     /// The RDB file being created or sent; `None` while the download is queued.
-    export: Option<Export>,
+    export: Option<RdbExport>,
     /// Reserves descriptors for the export thread, to which the per-port limits do not apply.
     fd_permit: Option<FdPermit>,
     request_id: u64,
     connection: ConnectionId,
     /// When the last keepalive newline was sent; `None` once the transfer has started.
-    keepalive_at: Option<Time>,
+    last_keepalive_at: Option<Time>,
     stall_detector: StallDetector,
 }
 
 /// Tracks how long a client has not read from its socket.
 struct StallDetector {
-    backlog: usize,
+    unsent_bytes: usize,
     last_progress: Time,
 }
 
 impl StallDetector {
     /// Records the socket's unsent bytes. Nothing is added to a full socket, so any change in its backlog means that
     /// the client is reading.
-    fn observe(&mut self, backlog: usize, now: Time) {
-        if std::mem::replace(&mut self.backlog, backlog) != backlog || backlog < BACKLOG_MAX {
+    fn record_unsent(&mut self, backlog: usize, now: Time) {
+        if std::mem::replace(&mut self.unsent_bytes, backlog) != backlog
+            || backlog < UNSENT_BYTES_MAX
+        {
             self.last_progress = now;
         }
     }
@@ -66,7 +68,7 @@ impl StallDetector {
 
 impl RdbDownload {
     fn is_creating_file(&self) -> bool {
-        self.export.as_ref().is_some_and(Export::is_creating_file)
+        self.export.as_ref().is_some_and(RdbExport::is_creating_file)
     }
 }
 
@@ -84,7 +86,7 @@ impl Core {
                 return self.finish_export(request_id, Err(cause));
             };
             let stalled = self.rdb_downloads.remove(at);
-            self.close_stalled(&stalled);
+            self.close_stalled_download(&stalled);
             self.finish_export(stalled.request_id, Ok(()));
         }
         self.rdb_downloads.push(RdbDownload {
@@ -92,19 +94,22 @@ impl Core {
             fd_permit: None,
             request_id,
             connection,
-            keepalive_at: Some(now),
-            stall_detector: StallDetector { backlog: 0, last_progress: now },
+            last_keepalive_at: Some(now),
+            stall_detector: StallDetector { unsent_bytes: 0, last_progress: now },
         });
     }
 
-    fn start_export(&self) -> Result<(Export, FdPermit), String> {
-        let exporter = self.node.config.exporter.ok_or("this node makes none")?;
+    fn start_export(&self) -> Result<(RdbExport, FdPermit), String> {
+        let exporter = self.node.config.rdb_exporter.ok_or("this node makes none")?;
         let source = self.export_source();
         // Count two descriptors per group, since both ends of a connection may be in this process.
         let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
         let permit = self.node.fd_permits.try_acquire(count, self.descriptor_budget());
         let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
-        Ok((Export::start(move || exporter(&source)).map_err(|error| error.to_string())?, permit))
+        Ok((
+            RdbExport::start(move || exporter(&source)).map_err(|error| error.to_string())?,
+            permit,
+        ))
     }
 
     /// The addresses and credentials with which a thread of this node reads the cluster.
@@ -125,16 +130,16 @@ impl Core {
     }
 
     /// Advances every RDB download and reports finished ones to the gateway. Runs on each tick.
-    pub(super) fn pump_exports(&mut self) {
+    pub(super) fn advance_rdb_downloads(&mut self) {
         let mut is_creating = self.rdb_downloads.iter().any(RdbDownload::is_creating_file);
         for mut download in std::mem::take(&mut self.rdb_downloads) {
-            match self.pump_export(&mut download, is_creating) {
+            match self.advance_rdb_download(&mut download, is_creating) {
                 None => {
                     is_creating |= download.is_creating_file();
                     self.rdb_downloads.push(download);
                 }
                 Some(result) => {
-                    if result.is_err() && download.keepalive_at.is_none() {
+                    if result.is_err() && download.last_keepalive_at.is_none() {
                         let reason =
                             CloseReason::ExportFailed("its RDB file could not be read to the end");
                         self.close(Token(download.connection.0), &reason);
@@ -147,7 +152,7 @@ impl Core {
 
     /// Sends a download's next chunks, and returns its result once finished. `must_wait` is set while another file is
     /// being created.
-    fn pump_export(
+    fn advance_rdb_download(
         &mut self,
         download: &mut RdbDownload,
         must_wait: bool,
@@ -156,12 +161,12 @@ impl Core {
             let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
                 return (!download.is_creating_file()).then_some(Ok(()));
             };
-            download.stall_detector.observe(socket.unsent_bytes(), self.now);
-            if socket.unsent_bytes() >= BACKLOG_MAX {
+            download.stall_detector.record_unsent(socket.unsent_bytes(), self.now);
+            if socket.unsent_bytes() >= UNSENT_BYTES_MAX {
                 if !download.stall_detector.is_stalled_for(STALL_TIMEOUT, self.now) {
                     return None;
                 }
-                self.close_stalled(download);
+                self.close_stalled_download(download);
                 continue;
             }
             if download.export.is_none() && !must_wait {
@@ -172,16 +177,16 @@ impl Core {
                     Err(cause) => return Some(Err(cause)),
                 }
             }
-            match download.export.as_ref().and_then(Export::poll) {
+            match download.export.as_ref().and_then(RdbExport::poll) {
                 Some(Chunk::Bytes(bytes)) => {
-                    download.keepalive_at = None;
+                    download.last_keepalive_at = None;
                     self.reply(download.connection, bytes);
                 }
                 Some(Chunk::End(result)) => return Some(result),
                 None => {
                     let is_due = |at| self.now.since(at) >= KEEPALIVE_INTERVAL;
-                    if download.keepalive_at.is_some_and(is_due) {
-                        download.keepalive_at = Some(self.now);
+                    if download.last_keepalive_at.is_some_and(is_due) {
+                        download.last_keepalive_at = Some(self.now);
                         self.reply(download.connection, b"\n".to_vec());
                     }
                     return None;
@@ -190,7 +195,7 @@ impl Core {
         }
     }
 
-    fn close_stalled(&mut self, download: &RdbDownload) {
+    fn close_stalled_download(&mut self, download: &RdbDownload) {
         let reason = CloseReason::ExportFailed("it has stopped reading its RDB file");
         self.close(Token(download.connection.0), &reason);
     }
@@ -207,13 +212,13 @@ mod tests {
 
     #[test]
     fn only_a_full_socket_without_progress_is_stalled() {
-        let mut stall = StallDetector { backlog: 0, last_progress: Time(0) };
-        let (full, less) = (BACKLOG_MAX + 9, BACKLOG_MAX + 8);
+        let mut stall = StallDetector { unsent_bytes: 0, last_progress: Time(0) };
+        let (full, less) = (UNSENT_BYTES_MAX + 9, UNSENT_BYTES_MAX + 8);
         let seen =
             [(100, 0), (200, 5), (300, 5), (301, full), (360, less), (419, less), (420, less)];
         let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
             let now = Time(seconds * 1_000_000);
-            stall.observe(backlog, now);
+            stall.record_unsent(backlog, now);
             stall.is_stalled_for(STALL_TIMEOUT, now)
         });
         assert_eq!(stalled.collect::<Vec<_>>(), [(420, less)]);

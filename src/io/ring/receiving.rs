@@ -18,9 +18,9 @@ impl Core {
     pub(super) fn read_socket(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
-            self.auth.handshakes.reads_this_turn += 1;
-            if self.auth.handshakes.reads_this_turn > HANDSHAKES_PER_TURN {
-                return socket.skip_read();
+            self.auth.handshakes.tls_reads_this_turn += 1;
+            if self.auth.handshakes.tls_reads_this_turn > HANDSHAKES_PER_TURN {
+                return socket.defer_read();
             }
         }
         let mut buffer = std::mem::take(&mut self.read_buffer);
@@ -43,7 +43,7 @@ impl Core {
         match socket.role {
             _ if socket.tls.is_some() => {
                 self.decrypt(token, bytes, continues);
-                if self.sockets.get(token).is_some_and(Socket::has_ended) {
+                if self.sockets.get(token).is_some_and(Socket::has_input_ended) {
                     self.process_input(token);
                 }
             }
@@ -54,7 +54,7 @@ impl Core {
 
     pub(super) fn on_plaintext(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
-        if matches!(socket.role, Role::LinkIn(_)) && !socket.has_ended() {
+        if matches!(socket.role, Role::LinkIn(_)) && !socket.has_input_ended() {
             self.on_link_bytes(token, bytes);
         } else if continues || socket.has_input() || !socket.accepts_input() {
             self.sockets.append_input(token, bytes);
@@ -111,7 +111,7 @@ impl Core {
             {
                 socket.reported_eof = Some(reason);
                 // Set a deadline, because some requests, such as ones logged by a deposed leader, never get a reply.
-                self.client_deadlines.begin(self.now, token);
+                self.client_deadlines.start_handshake(self.now, token);
                 // Cancel the client's blocked commands, so that no list element is popped for them.
                 self.step(Input::ClientClosed { connection });
             }
@@ -154,7 +154,7 @@ impl Core {
             };
             match scan_frame(rest, body_max)? {
                 FrameScan::Incomplete { needed } => {
-                    socket.buffer_partial(std::mem::take(&mut rest), needed);
+                    socket.buffer_partial_frame(std::mem::take(&mut rest), needed);
                 }
                 FrameScan::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
@@ -191,7 +191,7 @@ impl Core {
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
                 self.metrics.dial_tracker.record_response(self.now, connection);
-                listener.transport.received(connection, frame.bytes, self.now);
+                listener.transport.on_remote_bytes(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
         }
@@ -217,7 +217,7 @@ impl Core {
     fn handle_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
         let client = (token, socket.role);
-        if !self.batcher.delay(self.now, client, &mut socket.request_pattern, request) {
+        if !self.batcher.try_delay_request(self.now, client, &mut socket.request_pattern, request) {
             self.serve_delayed_requests();
             self.serve_request(client, request);
         }

@@ -28,8 +28,8 @@ impl ReplayState {
 }
 
 impl Core {
-    /// Reports the replay's progress to the node and the gateway. Runs at the beginning of a turn, so that the gateway
-    /// never lags behind the state reported by `/readyz`.
+    /// Reports log replay progress to the node and the gateway. Runs at the beginning of an event-loop turn, so that
+    /// the gateway never lags behind the state reported by `/readyz`.
     pub(super) fn report_replay(&mut self, is_tick: bool) {
         let Some(state) = self.replay_state.as_mut().filter(|it| it.is_loading || is_tick) else {
             return;
@@ -52,7 +52,8 @@ impl Core {
             is_reading || remaining > 0 && self.now.since(state.last_progress) < STALL_TIMEOUT;
         if let Some(listener) = &mut self.resp {
             let is_alone = self.peering.nodes().is_empty();
-            let loading = Loading::new(progress.percent(), is_alone || progress.blocks_commands());
+            let loading =
+                Loading::new(progress.percent_done(), is_alone || progress.blocks_commands());
             listener.transport.gateway.set_loading(state.is_loading.then_some(loading), self.now);
         }
         if !is_reading && remaining == 0 {

@@ -6,7 +6,7 @@ use sunstar_reactor::Input;
 use sunstar_resp::{Output, TransportOutput};
 use sunstar_wire::pubsub::ToGateway;
 
-use super::authentication::Requester;
+use super::authentication::UserEditOrigin;
 use super::core::Core;
 use super::dialling::DialOrigin;
 use super::mesh_message::MeshMessage;
@@ -47,7 +47,7 @@ impl Core {
         }
     }
 
-    pub(super) fn pump_gateway(&mut self) {
+    pub(super) fn drain_gateway_output(&mut self) {
         while let Some(listener) = &mut self.resp
             && let Some(output) = listener.transport.poll(self.now, &|| core_stats(&self.reactor))
         {
@@ -63,7 +63,7 @@ impl Core {
                     self.step(Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, name) => {
-                    self.count_dial(connection, &name);
+                    self.record_dial_attempt(connection, &name);
                     self.dialler.look_up(DialOrigin::Gateway(connection), name);
                 }
                 TransportOutput::Forward(token, bytes) => self.send(token, bytes),
@@ -78,7 +78,7 @@ impl Core {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
             Output::SendAndConfirm { connection, bytes } => {
-                self.reply_tracked(Token(connection.0), bytes);
+                self.send_resp_replies(Token(connection.0), bytes);
             }
             Output::PauseReading { connection } | Output::ResumeReading { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
@@ -93,20 +93,20 @@ impl Core {
             }
             Output::ClientMemory { connection, bytes } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
-                    socket.set_gateway_bytes(bytes);
+                    socket.set_gateway_buffer_bytes(bytes);
                 }
             }
             Output::ToCore { core, message } => {
                 self.mesh.send(CoreId(core), MeshMessage::ToGateway(Box::new(message)));
             }
             Output::EditUsers { ticket, request } if self.id == CoreId(0) => {
-                self.edit_users(Requester::Gateway(self.id, ticket), *request);
+                self.edit_users(UserEditOrigin::Gateway(self.id, ticket), *request);
             }
             Output::EditUsers { ticket, request } => {
                 self.mesh.send(CoreId(0), MeshMessage::EditUsers { ticket, request });
             }
             Output::ExportRdb { ticket, connection } => self.queue_export(ticket, connection),
-            Output::PurgeMemory => allocator::purge(),
+            Output::PurgeMemory => allocator::release_free_pages(),
             Output::PauseKeyRemoval { until } => self.step(Input::ClientsPaused { until }),
             Output::ReportKeyChanges { enabled } => self.step(Input::TrackChanges { enabled }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),

@@ -8,7 +8,7 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
-use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, Transport, View};
+use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, TopologyView, Transport};
 use tracing::level_filters::LevelFilter;
 
 use super::authentication::AuthState;
@@ -74,7 +74,7 @@ impl RespListener {
             keepalive_seconds: KEEPALIVE_SECONDS,
             secure_random: process::fill_secure_random,
         };
-        let view = View {
+        let view = TopologyView {
             cluster: config.cluster,
             node: config.node,
             map,
@@ -84,12 +84,12 @@ impl RespListener {
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
         for listener in &resp.proxy_listeners {
-            transport.gateway.add_plain_listener(listener.addr);
+            transport.gateway.add_standalone_listener(listener.addr);
         }
         transport.gateway.set_acl(&auth.acl);
         transport.gateway.set_size_limits(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
-            CrossGroupMode::Atomic => transport.gateway.commit_cross_group(),
+            CrossGroupMode::Atomic => transport.gateway.enable_cross_group_txns(),
             CrossGroupMode::Split => {}
             CrossGroupMode::Refuse => transport.gateway.refuse_cross_group(),
         }
@@ -130,19 +130,19 @@ impl RespListener {
             self.stats_updated_at = now;
             gateway.resolve_abandoned(&reactor.open_txns(), now);
             if std::mem::take(&mut self.are_stats_stale) {
-                publish_stats(&node.stats[self.core], &core_totals(reactor));
+                publish_stats(&node.stats[self.core], &basic_core_stats(reactor));
             }
-            gateway.update_view(View { stats: node_stats(node), ..gateway.view().clone() });
+            gateway.update_view(TopologyView { stats: node_stats(node), ..gateway.view().clone() });
         }
         let mut version = reactor.cluster_version();
         // A new cluster starts at version 1, so use the upcoming version to hide the old restrictions from clients.
         // That is unnecessary once the active version has cross-group transactions.
         if !version.rules().has_holds() {
-            version = version.max(reactor.imminent_version(now));
+            version = version.max(reactor.expected_cluster_version(now));
         }
-        gateway.set_version(version);
+        gateway.set_cluster_version(version);
         match reactor.supports_atomic_commit(now).filter(|_| self.atomic_cross_group) {
-            Some(true) => gateway.commit_cross_group(),
+            Some(true) => gateway.enable_cross_group_txns(),
             Some(false) => gateway.split_cross_group(),
             None => {}
         }
@@ -150,7 +150,7 @@ impl RespListener {
         let other_bytes =
             others.clone().map(|(_, core)| core.large_buffer_bytes.load(Ordering::Relaxed)).sum();
         let (published, bytes) =
-            (&node.stats[self.core].large_buffer_bytes, gateway.sync_budget(other_bytes));
+            (&node.stats[self.core].large_buffer_bytes, gateway.sync_memory_usage(other_bytes));
         // Store only on change, because a store invalidates the other cores' cache line.
         if published.load(Ordering::Relaxed) != bytes {
             published.store(bytes, Ordering::Relaxed);
@@ -187,7 +187,7 @@ fn cluster_view(
     reactor: &Reactor,
     peering: &Peering<Token>,
     stats: &NodeStats,
-) -> View {
+) -> TopologyView {
     let (config, map) = (&node.config, peering.map());
     let node_view = |id: NodeId| {
         if id == config.node {
@@ -203,7 +203,7 @@ fn cluster_view(
         NodeView { resp_address, plain_address, is_up: peer.up, since: peer.up_at }
     };
     let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
-    View {
+    TopologyView {
         cluster: config.cluster,
         node: config.node,
         map: map.clone(),
@@ -219,7 +219,7 @@ fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
     shared.expiring_keys.store(stats.expiring_keys, Ordering::Relaxed);
     shared.stored_keys.store(stats.replica_keys, Ordering::Relaxed);
     shared.state_bytes.store(stats.state_bytes, Ordering::Relaxed);
-    shared.working_bytes.store(stats.working_bytes, Ordering::Relaxed);
+    shared.working_memory_bytes.store(stats.working_bytes, Ordering::Relaxed);
     shared.disk_full.store(stats.disk_full_cores, Ordering::Relaxed);
 }
 
@@ -234,7 +234,7 @@ fn node_stats(node: &NodeShared) -> NodeStats {
         expiring_keys: sum(|core| &core.expiring_keys),
         replica_keys: sum(|core| &core.stored_keys),
         state_bytes: sum(|core| &core.state_bytes),
-        working_bytes: sum(|core| &core.working_bytes),
+        working_bytes: sum(|core| &core.working_memory_bytes),
         disk_full_cores: sum(|core| &core.disk_full),
         resident_bytes,
         cpu_user,
@@ -245,11 +245,11 @@ fn node_stats(node: &NodeShared) -> NodeStats {
 
 /// Returns a core's statistics for `INFO`, including database sizes.
 pub(super) fn core_stats(reactor: &Reactor) -> NodeStats {
-    NodeStats { databases: reactor.database_sizes(), ..core_totals(reactor) }
+    NodeStats { keys_by_database: reactor.database_sizes(), ..basic_core_stats(reactor) }
 }
 
 /// Returns a core's statistics for `INFO` without database sizes, which are too slow to collect periodically.
-fn core_totals(reactor: &Reactor) -> NodeStats {
+fn basic_core_stats(reactor: &Reactor) -> NodeStats {
     let status = reactor.status(false);
     let led = || status.groups.iter().filter(|group| group.role == "leader");
     NodeStats {

@@ -25,7 +25,7 @@ pub(super) enum Role {
     Parted,
     /// An outbound connection on which the gateway forwards Redis commands to another node.
     Forward(ConnectionId),
-    /// A link that carries batches from another node's core to this one.
+    /// An inbound connection on which another node's core sends batches of messages to this core.
     LinkIn(PeerCore),
     /// An outbound connection to another node that awaits the handshake response.
     Calling,
@@ -50,7 +50,7 @@ impl Role {
         matches!(self, Self::Calling | Self::Forward(_))
     }
 
-    /// Whether a handshake may still move the socket to another core.
+    /// Whether the socket may still be handed to another core, depending on its pending handshake.
     pub(super) const fn may_change_core(self) -> bool {
         matches!(self, Self::Arriving(_) | Self::ClientGreeting | Self::Peer)
     }

@@ -16,7 +16,7 @@ const UNSENT_BYTES_MAX: usize = 16 << 20;
 
 impl Core {
     pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
-        self.update_output(token, |socket| socket.send(bytes));
+        self.update_socket_output(token, |socket| socket.send(bytes));
         self.enforce_buffer_limit();
     }
 
@@ -29,24 +29,24 @@ impl Core {
             let notices = self.metrics.request_tracker.record_replies(self.now, connection, &bytes);
             let answers = trusted_frames(&bytes).count() - notices;
             socket.pending_replies = socket.pending_replies.saturating_sub(answers);
-            bytes = self.auth.client_logins[&token].conceal_sessions(bytes);
+            bytes = self.auth.client_logins[&token].encrypt_session_ids(bytes);
         }
         self.send(token, bytes);
     }
 
     /// Sends replies to a Redis client, and notifies the gateway once they are written.
-    pub(super) fn reply_tracked(&mut self, token: Token, bytes: Vec<u8>) {
+    pub(super) fn send_resp_replies(&mut self, token: Token, bytes: Vec<u8>) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.stop_progress.record_activity(socket.role, self.now);
         self.batcher.record_reply(self.now, &mut socket.request_pattern);
-        self.update_output(token, |socket| socket.send_tracked(bytes));
+        self.update_socket_output(token, |socket| socket.send_tracked(bytes));
         self.enforce_buffer_limit();
     }
 
     /// Handles a completed send, in which the ring has sent some or all of `bytes`.
     pub(super) fn on_sent(&mut self, token: Token, bytes: Vec<u8>, result: io::Result<usize>) {
         let mut spare = None;
-        self.update_output(token, |socket| {
+        self.update_socket_output(token, |socket| {
             spare = socket.complete_send(bytes, result)?.filter(|_| socket.role == Role::Resp);
             Ok(())
         });
@@ -56,7 +56,7 @@ impl Core {
     }
 
     /// Applies `change` to a socket's output, then handles backpressure and any pending close.
-    pub(super) fn update_output(
+    pub(super) fn update_socket_output(
         &mut self,
         token: Token,
         change: impl FnOnce(&mut Socket) -> io::Result<()>,
@@ -65,7 +65,7 @@ impl Core {
         let before = socket.blocked_bytes();
         match change(socket) {
             Ok(()) => {}
-            // A client that does not wait for its replies still has its commands executed.
+            // The client has disconnected. Discard only its replies, so that the commands it sent are still executed.
             Err(error)
                 if is_hang_up(&error) && matches!(socket.role, Role::Resp | Role::Client) =>
             {
@@ -85,7 +85,8 @@ impl Core {
                 }
             }
             (Role::Client, _) if backlog > UNSENT_BYTES_MAX => {
-                // A gateway's connection gets a higher limit, because it carries the replies of all cores.
+                // A connection from another node's gateway may buffer more unsent bytes, since it carries all cores'
+                // replies.
                 let cores = if socket.fd_permit.is_none() { self.mesh.core_count() } else { 1 };
                 if backlog > UNSENT_BYTES_MAX * cores {
                     return self.close(token, &CloseReason::TooSlow(backlog));
@@ -116,7 +117,7 @@ impl Core {
     }
 
     pub(super) fn close_when_sent(&mut self, token: Token, reason: String) {
-        self.update_output(token, |socket| {
+        self.update_socket_output(token, |socket| {
             socket.pending_close = Some(reason);
             socket.flush()
         });
@@ -134,7 +135,7 @@ impl Core {
                 (socket.role, socket.is_paused) = (Role::Parted, false);
                 socket.shutdown_write();
                 self.resp_closed(token);
-                self.client_deadlines.begin(self.now, token);
+                self.client_deadlines.start_handshake(self.now, token);
             }
             Some(socket) if socket.role == Role::Parted => {}
             _ => self.close(token, &CloseReason::ByReactor(reason)),
@@ -150,7 +151,7 @@ impl Core {
             (0..receipts)
                 .for_each(|_| listener.transport.gateway.on_reply_written(ConnectionId(token.0)));
         }
-        self.auth.handshakes.end(token);
+        self.auth.handshakes.remove(token);
         self.auth.client_logins.remove(&token);
         self.metrics.record_close(token, role, reason);
         // Health checks connect to any port and disconnect at once, which deserves no warning.
@@ -162,7 +163,7 @@ impl Core {
         } else {
             tracing::warn!(%core, %address, ?role, %reason, "connection closed");
         }
-        // Serve delayed requests first, because a client may disconnect without awaiting its reply.
+        // First serve the requests delayed for batching, because a client may disconnect without awaiting its reply.
         self.serve_delayed_requests();
         if role.is_outbound() {
             self.dialler.mark_unreachable(address);
@@ -176,7 +177,7 @@ impl Core {
             }
             Role::Peer | Role::Calling | Role::LinkIn(_) => {
                 self.peering.handle_close(self.now, token);
-                self.pump_peering();
+                self.handle_peering_output();
             }
             Role::Arriving(_) | Role::ClientGreeting | Role::Parted => {}
         }

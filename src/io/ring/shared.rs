@@ -17,7 +17,7 @@ use crate::system::{Clock, Notifier};
 pub(crate) struct NodeShared {
     pub(crate) config: NodeConfig,
     pub(crate) superblock: Superblock,
-    /// This process has formatted the data directory.
+    /// Whether this is the node's first start, in which the data directory was formatted.
     pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
     pub(crate) startup_reporter: StartupReporter,
@@ -46,7 +46,7 @@ pub(super) struct SharedStats {
     /// The number of keys in all of this core's replicas, including followers.
     pub(super) stored_keys: AtomicU64,
     pub(super) state_bytes: AtomicU64,
-    pub(super) working_bytes: AtomicU64,
+    pub(super) working_memory_bytes: AtomicU64,
     /// 1 while writes are rejected because the disk is full, otherwise 0.
     pub(super) disk_full: AtomicU64,
 }
@@ -95,7 +95,7 @@ impl NodeShared {
     }
 
     /// Stops the node because a core could not start. The others do not wait for that core.
-    pub(crate) fn core_failed(&self) {
+    pub(crate) fn on_core_failed(&self) {
         self.drained_cores.fetch_add(1, Ordering::SeqCst);
         self.stop();
     }

@@ -18,14 +18,14 @@ use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, syscall_count};
 
 /// The largest send in bytes that is queued in the I/O ring. Larger output is written to the socket directly.
-const RING_SEND_MAX: usize = 32 << 10;
+const RING_SEND_BYTES_MAX: usize = 32 << 10;
 /// The number of unsent bytes above which reading from a socket is paused.
 pub(super) const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// A Redis client that sends this many bytes at once is throttled, or it would occupy all receive buffers.
 pub(super) const THROTTLE_AT_BYTES: usize = 1 << 20;
 /// The read size per event-loop turn for a throttled client, and the number of consecutive shorter reads that end the
 /// throttling.
-pub(super) const FLOOD_READ_BYTES: usize = 256 << 10;
+pub(super) const THROTTLED_READ_BYTES: usize = 256 << 10;
 const READS_TO_UNTHROTTLE: u8 = 8;
 /// The number of unanswered TCP keepalive probes after which a connection is dropped.
 const KEEPALIVE_PROBES: u32 = 3;
@@ -37,7 +37,7 @@ const IO_SLICES_MAX: usize = 16;
 const PREALLOC_BYTES_MAX: usize = 2 << 20;
 
 /// A connection that is not registered with any ring, so it can move between cores.
-pub(super) struct Detached {
+pub(super) struct DetachedSocket {
     pub(super) stream: TcpStream,
     pub(super) address: SocketAddr,
     /// The bytes read beyond the connection's handshake.
@@ -47,7 +47,7 @@ pub(super) struct Detached {
     pub(super) fd_permit: Option<FdPermit>,
 }
 
-impl Detached {
+impl DetachedSocket {
     /// Wraps a new connection with no buffered input or TLS session.
     pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
         Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, fd_permit: None }
@@ -74,11 +74,11 @@ pub(super) struct Socket {
     /// Why the input stream ended, after that was reported to a consumer that still has replies to send. The socket is
     /// no longer read.
     pub(super) reported_eof: Option<CloseReason>,
-    /// Frames of a native client that have no reply yet.
+    /// The number of request frames from a native-protocol client that are not answered yet.
     pub(super) pending_replies: usize,
     read_state: ReadState,
     /// The number of consecutive short reads still needed to end this client's read throttling.
-    throttled_reads: u8,
+    throttled_reads_left: u8,
     /// Whether the consumer has paused input from this socket.
     pub(super) is_paused: bool,
 
@@ -105,7 +105,7 @@ pub(super) struct Socket {
 enum ReadState {
     Unwatched,
     AwaitingInput(Interest),
-    /// The read watch was cancelled, and its final completion is pending.
+    /// The pending receive or readability poll was cancelled, and its final completion has not arrived yet.
     Cancelled,
 }
 
@@ -122,7 +122,7 @@ enum WriteState {
 
 impl Socket {
     pub(super) fn new(
-        Detached { stream, address, buffered_input, tls, fd_permit }: Detached,
+        DetachedSocket { stream, address, buffered_input, tls, fd_permit }: DetachedSocket,
         role: Role,
         buffer_usage: BufferUsage,
     ) -> io::Result<Self> {
@@ -142,7 +142,7 @@ impl Socket {
             reported_eof: None,
             pending_replies: 0,
             read_state: ReadState::Unwatched,
-            throttled_reads: 0,
+            throttled_reads_left: 0,
             is_paused: false,
             output: VecDeque::new(),
             output_offset: 0,
@@ -157,8 +157,8 @@ impl Socket {
         })
     }
 
-    /// Queues in the ring the sends and watches that this socket needs now.
-    pub(super) fn submit(&mut self, tag: u64, ring: &mut Ring) {
+    /// Queues the sends, receives and readiness polls that this socket needs now with the I/O backend.
+    pub(super) fn submit_io(&mut self, tag: u64, ring: &mut Ring) {
         match self.write_state {
             WriteState::Ready if let Some(bytes) = self.output.pop_front() => {
                 let is_one_buffer = self.output.is_empty() && self.output_offset == 0;
@@ -172,19 +172,19 @@ impl Socket {
             }
             _ => {}
         }
-        match (self.read_state, self.accepts_input() && !self.has_ended()) {
+        match (self.read_state, self.accepts_input() && !self.has_input_ended()) {
             (ReadState::Unwatched, true) => {
                 // Avoid multishot receive if the socket may move: bytes received by this ring cannot follow it to
                 // another core.
                 let streams = ring.features().multishot
                     && !self.role.may_change_core()
-                    && self.throttled_reads == 0;
+                    && self.throttled_reads_left == 0;
                 let interest = if streams { Interest::Receive } else { Interest::Readable };
                 ring.watch(tag, &self.stream, interest);
                 self.read_state = ReadState::AwaitingInput(interest);
             }
             (ReadState::AwaitingInput(Interest::Receive), wants)
-                if !wants || self.throttled_reads > 0 =>
+                if !wants || self.throttled_reads_left > 0 =>
             {
                 ring.cancel(tag, Interest::Receive);
                 self.read_state = ReadState::Cancelled;
@@ -214,17 +214,17 @@ impl Socket {
 
     /// Whether no send or writability poll is pending. Before the protocol handshake, only the TLS handshake can leave
     /// one pending.
-    pub(super) fn is_drained(&self) -> bool {
+    pub(super) fn is_write_idle(&self) -> bool {
         self.write_state == WriteState::Ready
     }
 
     /// Detaches the socket after its handshake. Drops it if the response cannot be flushed at once.
-    pub(super) fn detach(mut self, rest: &[u8]) -> Option<Detached> {
+    pub(super) fn detach(mut self, rest: &[u8]) -> Option<DetachedSocket> {
         assert_eq!((self.read_state, self.write_state), (ReadState::Unwatched, WriteState::Ready));
         self.flush().ok().filter(|()| self.unsent_bytes == 0)?;
         let Self { stream, address, tls, fd_permit, .. } = self;
         let buffered_input = AlignedBuf::copy_of(rest);
-        Some(Detached { stream, address, buffered_input, tls, fd_permit })
+        Some(DetachedSocket { stream, address, buffered_input, tls, fd_permit })
     }
 
     /// Whether input may be processed now. Unsent output does not pause Redis clients, whose gateway applies backpressure.
@@ -237,7 +237,7 @@ impl Socket {
         !self.input.is_empty()
     }
 
-    pub(super) const fn has_ended(&self) -> bool {
+    pub(super) const fn has_input_ended(&self) -> bool {
         self.pending_eof.is_some() || self.reported_eof.is_some()
     }
 
@@ -250,11 +250,12 @@ impl Socket {
     /// Handles `Completion::Readable` by reading the available bytes, unless input is paused or ended.
     pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
         self.read_state = ReadState::Unwatched;
-        if self.accepts_input() && !self.has_ended() {
+        if self.accepts_input() && !self.has_input_ended() {
             syscall_count::count_syscall();
-            let wanted = if self.throttled_reads > 0 { FLOOD_READ_BYTES } else { usize::MAX }
-                .min(buffer.len());
-            self.throttled_reads = self.throttled_reads.saturating_sub(1);
+            let wanted =
+                if self.throttled_reads_left > 0 { THROTTLED_READ_BYTES } else { usize::MAX }
+                    .min(buffer.len());
+            self.throttled_reads_left = self.throttled_reads_left.saturating_sub(1);
             match self.stream.read(&mut buffer[..wanted]) {
                 Ok(0) => self.end_input(CloseReason::Eof),
                 Ok(count) => {
@@ -269,7 +270,7 @@ impl Socket {
     }
 
     /// Handles `Completion::Readable` by deferring the read to a later event-loop turn.
-    pub(super) const fn skip_read(&mut self) {
+    pub(super) const fn defer_read(&mut self) {
         self.read_state = ReadState::Unwatched;
     }
 
@@ -289,7 +290,7 @@ impl Socket {
         if self.unsent_bytes > before { self.flush() } else { Ok(()) }
     }
 
-    /// Records that the read watch has finished and the input stream has ended.
+    /// Records that the input stream has ended, and that no receive or readability poll is pending.
     pub(super) fn end_input(&mut self, reason: CloseReason) {
         (self.read_state, self.pending_eof) =
             (ReadState::Unwatched, self.reported_eof.is_none().then_some(reason));
@@ -303,12 +304,12 @@ impl Socket {
 
     fn throttle_if_flooding(&mut self, floods: bool) {
         if floods && self.role == Role::Resp {
-            self.throttled_reads = READS_TO_UNTHROTTLE;
+            self.throttled_reads_left = READS_TO_UNTHROTTLE;
         }
     }
 
     /// Buffers a partial frame, which needs `needed` bytes in total.
-    pub(super) fn buffer_partial(&mut self, rest: &[u8], needed: usize) {
+    pub(super) fn buffer_partial_frame(&mut self, rest: &[u8], needed: usize) {
         self.needed_bytes = needed;
         if matches!(self.role, Role::LinkIn(_)) && self.input.is_empty() && !rest.is_empty() {
             // Preallocate, because a growing buffer would copy a large frame several times.
@@ -331,7 +332,7 @@ impl Socket {
             return Err(reason.with_partial_frame(self.input.len()));
         }
         let input = std::mem::take(&mut self.input);
-        self.buffer_partial(&[], 1);
+        self.buffer_partial_frame(&[], 1);
         Ok(input)
     }
 
@@ -361,13 +362,13 @@ impl Socket {
         }
         self.unsent_bytes += bytes.len();
         match self.output.back_mut() {
-            Some(last) if last.len() + bytes.len() <= RING_SEND_MAX => {
+            Some(last) if last.len() + bytes.len() <= RING_SEND_BYTES_MAX => {
                 last.extend_from_slice(&bytes);
             }
             _ => self.output.push_back(bytes),
         }
         self.update_usage();
-        if self.unsent_bytes > RING_SEND_MAX { self.flush() } else { Ok(()) }
+        if self.unsent_bytes > RING_SEND_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
     /// Sends `bytes`, and tracks the send: `take_completed_sends` counts it once the kernel has accepted all of them.
@@ -458,12 +459,12 @@ impl Socket {
         }
     }
 
-    /// Bytes of memory that the connection holds, here and in the gateway.
+    /// Returns the bytes of memory used by the connection's buffers, both in this socket and in the gateway.
     pub(super) fn memory_bytes(&self) -> usize {
         self.buffer_usage.bytes()
     }
 
-    pub(super) fn set_gateway_bytes(&mut self, bytes: usize) {
+    pub(super) fn set_gateway_buffer_bytes(&mut self, bytes: usize) {
         self.gateway_buffer_bytes = bytes;
         self.update_usage();
     }

@@ -9,18 +9,18 @@ use sunstar_tls::Tunnel;
 
 use super::buffers::BufferTotals;
 use super::role::Role;
-use super::socket::{Detached, Socket};
+use super::socket::{DetachedSocket, Socket};
 use crate::system::{Ring, WaitParams};
 
-/// A socket's ID and ring tag, unique on its core for the life of the process.
+/// A socket's ID, which also tags its I/O operations. It is unique on its core for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Token(pub(super) u64);
 
-/// The number of low token bits that hold the table index. The high bits are a generation counter.
+/// The number of low bits of a socket's `Token` that hold its table index. The high bits are a generation counter.
 const INDEX_BITS: u32 = 16;
 /// The maximum number of sockets per core.
 const SOCKETS_MAX: usize = 1 << INDEX_BITS;
-const RESERVED_FOR_PEERS: usize = 4_096;
+const RESERVED_PEER_SOCKETS: usize = 4_096;
 
 impl Token {
     fn index(self) -> usize {
@@ -41,7 +41,7 @@ pub(super) struct Sockets {
 }
 
 struct TableEntry {
-    /// The token of the entry's present or last socket.
+    /// The ID of the socket that occupies this table entry, or that last did.
     token: Token,
     is_dirty: bool,
     socket: Option<Socket>,
@@ -49,7 +49,7 @@ struct TableEntry {
 
 impl Sockets {
     /// Adds a connection to the table. Logs the error and returns `None` on failure.
-    pub(super) fn insert(&mut self, detached: Detached, role: Role) -> Option<Token> {
+    pub(super) fn insert(&mut self, detached: DetachedSocket, role: Role) -> Option<Token> {
         let address = detached.address;
         let inserted = self.try_insert(detached, role);
         inserted
@@ -67,7 +67,7 @@ impl Sockets {
     ) -> Option<Token> {
         let tls = tls.map(Box::new);
         let inserted = connect(address, may_keep)
-            .and_then(|detached| self.try_insert(Detached { tls, ..detached }, role));
+            .and_then(|detached| self.try_insert(DetachedSocket { tls, ..detached }, role));
         inserted
             .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
             .ok()
@@ -103,15 +103,15 @@ impl Sockets {
     }
 
     /// Detaches a socket after its handshake. `rest` holds the bytes read beyond the handshake.
-    pub(super) fn detach(&mut self, token: Token, rest: &[u8]) -> Option<Detached> {
+    pub(super) fn detach(&mut self, token: Token, rest: &[u8]) -> Option<DetachedSocket> {
         self.remove(token)?.detach(rest)
     }
 
-    pub(super) fn submit_to_nodes(&mut self, ring: &mut Ring) {
+    pub(super) fn submit_peer_io(&mut self, ring: &mut Ring) {
         submit(&mut self.dirty_peers, &mut self.entries, &mut self.input_ready, ring);
     }
 
-    pub(super) fn submit_to_clients(&mut self, ring: &mut Ring) {
+    pub(super) fn submit_client_io(&mut self, ring: &mut Ring) {
         submit(&mut self.dirty_clients, &mut self.entries, &mut self.input_ready, ring);
     }
 
@@ -171,12 +171,12 @@ impl Sockets {
         self.entries.iter().filter_map(|entry| Some((entry.token, entry.socket.as_ref()?)))
     }
 
-    fn try_insert(&mut self, detached: Detached, role: Role) -> io::Result<Token> {
-        let max = SOCKETS_MAX - if role.is_client() { RESERVED_FOR_PEERS } else { 0 };
+    fn try_insert(&mut self, detached: DetachedSocket, role: Role) -> io::Result<Token> {
+        let max = SOCKETS_MAX - if role.is_client() { RESERVED_PEER_SOCKETS } else { 0 };
         if self.len() >= max {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
-        let socket = Some(Socket::new(detached, role, self.buffer_totals.track(role))?);
+        let socket = Some(Socket::new(detached, role, self.buffer_totals.track_connection(role))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
             self.entries.push(TableEntry { token, is_dirty: false, socket: None });
@@ -200,7 +200,7 @@ fn submit(
         let entry = &mut entries[token.index()];
         if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
             entry.is_dirty = false;
-            socket.submit(token.0, ring);
+            socket.submit_io(token.0, ring);
             if socket.is_input_ready() {
                 unread.push(token);
             }
@@ -208,7 +208,10 @@ fn submit(
     }
 }
 
-fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::Result<Detached> {
+fn connect(
+    address: SocketAddr,
+    may_keep: impl FnOnce(&OwnedFd) -> bool,
+) -> io::Result<DetachedSocket> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
@@ -216,7 +219,9 @@ fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::
         return Err(rustix::io::Errno::MFILE.into());
     }
     match rustix::net::connect(&socket, &address) {
-        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => Ok(Detached::new(socket.into(), address)),
+        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => {
+            Ok(DetachedSocket::new(socket.into(), address))
+        }
         Err(error) => Err(error.into()),
     }
 }

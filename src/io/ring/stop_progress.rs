@@ -6,7 +6,7 @@ use super::role::Role;
 
 #[derive(Debug, Default)]
 pub(super) struct StopProgress {
-    /// The time of the last client request or reply, or of the last event-loop stall.
+    /// The start of the idle period that shutdown waits out: the last client request, reply or event-loop stall.
     pub(super) last_activity: Time,
     /// When the last event-loop turn began.
     pub(super) last_turn_at: Time,

@@ -24,7 +24,7 @@ use super::core::Core;
 /// The time without client traffic after which a stopping core assumes that all are redirected.
 const QUIET_PERIOD: Micros = Micros::from_millis(100);
 /// A gap between event-loop turns that restarts `QUIET_PERIOD`, since the core could not observe client traffic during it.
-const TURN_GAP_MAX: Micros = Micros::from_millis(50);
+const LOOP_STALL_THRESHOLD: Micros = Micros::from_millis(50);
 /// The maximum time for which a stopping core keeps redirecting active clients.
 const REDIRECT_PERIOD_MAX: Micros = Micros::from_secs(1);
 /// How long a stopping core waits for pending replies. It exceeds the Redis command timeout.
@@ -51,7 +51,7 @@ impl Core {
         // Keep ticks frequent, because they drive the shutdown when there are no other events.
         self.ticks.mark_busy();
         let last_turn_at = std::mem::replace(&mut self.stop_progress.last_turn_at, self.now);
-        if self.now.since(last_turn_at) >= TURN_GAP_MAX {
+        if self.now.since(last_turn_at) >= LOOP_STALL_THRESHOLD {
             self.stop_progress.last_activity = self.now;
         }
         if self.stop_progress.handover_began_at.is_none() {
@@ -63,7 +63,7 @@ impl Core {
         if self.stop_progress.stopped_accepting_at.is_none()
             && (self.reactor.has_handed_over() || self.now.since(since) >= handover_timeout)
         {
-            // Connections that are already established are still served.
+            // Accept the connections in the listen queue before closing it, so that they are still served.
             self.accept();
             self.acceptor.close();
             self.stop_progress.stopped_accepting_at = Some(self.now);
@@ -79,7 +79,7 @@ impl Core {
         }
     }
 
-    /// Whether clients are idle, or the redirect period that began at `since` has elapsed.
+    /// Whether a stopping core may stop reading: its clients are idle, or were redirected long enough after `since`.
     fn may_stop_reading(&self, since: Time) -> bool {
         // A client with a pending reply is not idle: it will send again once it gets the reply.
         let is_silent =

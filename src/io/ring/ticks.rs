@@ -14,7 +14,7 @@ const STALL_THRESHOLD: Micros = Micros::from_secs(1);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TickTimer {
     last_tick_at: Option<Time>,
-    /// Whether the core had work since the last tick, and in the interval before it.
+    /// Whether the core had work in the current and in the previous tick interval. If in neither, ticks slow down.
     is_busy: bool,
     was_busy: bool,
     /// The number of gaps between ticks that exceeded one second.

@@ -7,7 +7,7 @@ use sunstar_reactor::{
 use sunstar_wire::client::is_local;
 
 use super::admin_state::AdminState;
-use super::authentication::Requester;
+use super::authentication::UserEditOrigin;
 use super::core::Core;
 use super::listeners::EPOLL_TAG;
 use super::mesh_message::MeshMessage;
@@ -25,7 +25,7 @@ impl Core {
     pub(super) fn run_turn(&mut self) -> bool {
         let started_at = self.node.clock.now();
         self.now = started_at;
-        self.auth.handshakes.reads_this_turn = 0;
+        self.auth.handshakes.tls_reads_this_turn = 0;
         self.advance_shutdown();
         let is_tick = started_at >= self.ticks.next_tick_at();
         self.report_replay(is_tick);
@@ -46,13 +46,13 @@ impl Core {
         {
             gateway.begin_turn(self.now);
         }
-        self.pump_gateway();
+        self.drain_gateway_output();
         let did_work = self.finish_turn();
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.end_turn();
         }
-        // This turn's replies may unblock further commands, which the next turn executes.
-        self.pump_gateway();
+        // Run the gateway again, because replies may have unblocked commands for the next event-loop iteration.
+        self.drain_gateway_output();
         self.now = self.node.clock.now();
         self.warn_if_slow_turn(started_at);
         did_work
@@ -79,17 +79,17 @@ impl Core {
             }
             Completion::Sent(tag, bytes, result) => self.on_sent(Token(tag), bytes, result),
             Completion::FileIoDone(transfer, result) => {
-                self.disk.complete(transfer, result, |input| {
+                self.disk.complete_io(transfer, result, |input| {
                     self.reactor_has_input = true;
                     self.reactor.step(self.now, input);
                 });
             }
             Completion::Readable(EPOLL_TAG) => {
                 self.acceptor.drain_events(&mut self.ring);
-                self.poll_background();
+                self.poll_background_work();
             }
             Completion::Readable(tag) => self.read_socket(Token(tag)),
-            Completion::Writable(tag) => self.update_output(Token(tag), Socket::on_writable),
+            Completion::Writable(tag) => self.update_socket_output(Token(tag), Socket::on_writable),
             Completion::ReceiveFailed(tag, error) => {
                 if let Some(socket) = self.sockets.get_mut(Token(tag)) {
                     socket.end_input(error.into());
@@ -103,7 +103,7 @@ impl Core {
     }
 
     /// Accepts new connections, and handles the results of background threads.
-    fn poll_background(&mut self) {
+    fn poll_background_work(&mut self) {
         if self.acceptor.has_pending() {
             self.accept();
         }
@@ -147,7 +147,8 @@ impl Core {
         true
     }
 
-    /// Executes and clears `effects`. A new shard map is applied first, since it defines the peers.
+    /// Performs the I/O that the reactor requested, and clears `effects`. A new shard map is applied first, since it
+    /// defines the peers.
     fn apply_effects(&mut self, effects: &mut Effects) {
         if let Some(map) = effects.map_adopted.take() {
             self.adopt_map(map);
@@ -158,7 +159,7 @@ impl Core {
         }
         if let Some(unwatched) = effects.unwatched_nodes.take() {
             self.peering.set_unwatched_nodes(self.now, &unwatched);
-            self.pump_peering();
+            self.handle_peering_output();
         }
         for send in effects.peer_sends.drain(..) {
             self.send_to_peer(send);
@@ -190,7 +191,7 @@ impl Core {
         for message in effects.pubsub.drain(..) {
             self.pass_to_gateway(message);
         }
-        for CloseConnection { connection, reason } in effects.closes.drain(..) {
+        for CloseConnection { connection, reason } in effects.connections_to_close.drain(..) {
             match &mut self.resp {
                 Some(listener) if is_local(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
@@ -243,16 +244,16 @@ impl Core {
             tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
         }
         self.check_wall_clock();
-        self.expire_clients();
+        self.close_expired_clients();
         if self.id == CoreId(0) {
             self.poll_reload();
-            self.pump_editor();
+            self.drive_user_editor();
         }
         self.peering.tick(self.now);
-        self.pump_peering();
+        self.handle_peering_output();
         // Retry operations that failed for lack of descriptors or disk space.
-        self.poll_background();
-        self.pump_exports();
+        self.poll_background_work();
+        self.advance_rdb_downloads();
         self.disk.advance_end_mark(self.now, self.reactor.durable_log_end());
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
             self.reactor.record_free_space(free_bytes);
@@ -266,9 +267,9 @@ impl Core {
         }
         let policy = &mut self.purge_policy;
         if policy.is_period_over(self.now)
-            && policy.is_due(self.now, self.metrics.busy_time(), self.reactor.held_bytes())
+            && policy.is_due(self.now, self.metrics.busy_time(), self.reactor.memory_held_bytes())
         {
-            allocator::purge();
+            allocator::release_free_pages();
         }
         if let Some(listener) = &mut self.resp {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
@@ -314,13 +315,13 @@ impl Core {
             MeshMessage::RespClient(detached) => self.start_handshake(detached, Port::Resp),
             MeshMessage::SecurityUpdate(security) => self.apply_security(security),
             MeshMessage::EditUsers { ticket, request } => {
-                self.edit_users(Requester::Gateway(from, ticket), *request);
+                self.edit_users(UserEditOrigin::Gateway(from, ticket), *request);
             }
-            MeshMessage::UsersEdited { ticket, answer } => self.users_edited(ticket, answer),
+            MeshMessage::UsersEdited { ticket, answer } => self.on_users_edited(ticket, answer),
             MeshMessage::PeerSocket(detached, from) => self.adopt_link(detached, from),
             MeshMessage::PeerUpdate(update) => {
                 self.peering.handle_event(self.now, update);
-                self.pump_peering();
+                self.handle_peering_output();
             }
             MeshMessage::ToGateway(message) => {
                 let listener = self

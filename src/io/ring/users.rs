@@ -9,7 +9,7 @@ use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
 use sunstar_resp::{Gateway, invalid_settings};
 
-use super::authentication::Requester;
+use super::authentication::UserEditOrigin;
 use super::core::Core;
 use super::mesh_message::MeshMessage;
 use super::role::{CloseReason, Role};
@@ -18,7 +18,7 @@ use crate::config::RespConfig;
 /// The bit that is set in the request IDs of proposed user table changes.
 const USER_EDIT_ID_BIT: u64 = 1 << 63;
 /// A request ID that no query uses, so that the response is discarded.
-const NO_TICKET: u64 = 0;
+const UNUSED_REQUEST_ID: u64 = 0;
 /// The maximum number of deferred admin requests, and of tracked group changes.
 const PENDING_REQUESTS_MAX: usize = 256;
 
@@ -33,20 +33,20 @@ impl Core {
                 .auth
                 .client_logins
                 .get(&token)
-                .and_then(|it| it.refresh(&self.auth.acl.borrow()));
+                .and_then(|it| it.with_current_permissions(&self.auth.acl.borrow()));
             match renewed {
                 Some(client) => _ = self.auth.client_logins.insert(token, client),
                 None => self.close(token, &CloseReason::UserRevoked),
             }
         }
         if self.id == CoreId(0) {
-            self.warn_if_exposed();
+            self.warn_if_no_password();
             self.warn_of_ignored_password();
             self.warn_of_invalid_settings();
             for query in std::mem::take(&mut self.auth.deferred_queries) {
                 self.handle_query(query);
             }
-            self.pump_editor();
+            self.drive_user_editor();
         }
     }
 
@@ -61,7 +61,7 @@ impl Core {
             && addresses.any(|it| !it.ip().is_loopback())
     }
 
-    fn warn_if_exposed(&mut self) {
+    fn warn_if_no_password(&mut self) {
         let is_exposed = self.is_unprotected();
         if !std::mem::replace(&mut self.auth.warned_no_password, is_exposed) && is_exposed {
             tracing::warn!(
@@ -78,7 +78,7 @@ impl Core {
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
             && acl.ignores_initial_password()
         {
-            let UnappliedSetting { setting, reason } = UnappliedSetting::password();
+            let UnappliedSetting { setting, reason } = UnappliedSetting::password_ignored();
             tracing::warn!(setting, "the configured password is ignored: {reason}");
         }
     }
@@ -88,7 +88,9 @@ impl Core {
     fn warn_of_invalid_settings(&mut self) {
         let acl = self.auth.acl.borrow();
         let users = acl.users();
-        if std::mem::replace(&mut self.auth.checked_version, users.version()) == users.version() {
+        if std::mem::replace(&mut self.auth.checked_users_version, users.version())
+            == users.version()
+        {
             return;
         }
         for (setting, cause) in invalid_settings(users.settings()) {
@@ -146,13 +148,13 @@ impl Core {
     }
 
     /// Submits a change to the user table editor. Runs on core 0.
-    pub(super) fn edit_users(&mut self, requester: Requester, (author, edit): (String, Edit)) {
+    pub(super) fn edit_users(&mut self, requester: UserEditOrigin, (author, edit): (String, Edit)) {
         self.auth.user_editor.enqueue(requester, author, edit, self.now);
-        self.pump_editor();
+        self.drive_user_editor();
     }
 
     /// Sends the user table editor's proposals to the shard master, and its results to the requesters. Runs on core 0.
-    pub(super) fn pump_editor(&mut self) {
+    pub(super) fn drive_user_editor(&mut self) {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
             self.auth.user_editor.auto_store_settings(settings, &self.auth.acl.borrow(), self.now);
@@ -164,20 +166,20 @@ impl Core {
                 Some(EditorOutput::Propose(attempt, table)) => {
                     self.ask_master(USER_EDIT_ID_BIT | attempt, MasterRequest::SetUsers(table));
                 }
-                Some(EditorOutput::Answer(Requester::Admin(responder), answer)) => {
+                Some(EditorOutput::Answer(UserEditOrigin::Admin(responder), answer)) => {
                     responder.answer(answer);
                 }
-                Some(EditorOutput::Answer(Requester::Gateway(CoreId(0), ticket), answer)) => {
-                    self.users_edited(ticket, answer);
+                Some(EditorOutput::Answer(UserEditOrigin::Gateway(CoreId(0), ticket), answer)) => {
+                    self.on_users_edited(ticket, answer);
                 }
-                Some(EditorOutput::Answer(Requester::Gateway(core, ticket), answer)) => {
+                Some(EditorOutput::Answer(UserEditOrigin::Gateway(core, ticket), answer)) => {
                     self.mesh.send(core, MeshMessage::UsersEdited { ticket, answer });
                 }
             }
         }
     }
 
-    pub(super) fn users_edited(&mut self, ticket: u64, answer: EditAnswer) {
+    pub(super) fn on_users_edited(&mut self, ticket: u64, answer: EditAnswer) {
         let listener = self.resp.as_mut().expect("it has asked");
         listener.transport.gateway.on_users_edited(ticket, answer, self.now);
     }
@@ -188,7 +190,10 @@ impl Core {
         if self.auth.change_authors.len() > PENDING_REQUESTS_MAX {
             self.auth.change_authors.pop_first();
         }
-        self.ask_master(NO_TICKET, MasterRequest::Attribute { group, author, is_withdrawn: false });
+        self.ask_master(
+            UNUSED_REQUEST_ID,
+            MasterRequest::Attribute { group, author, is_withdrawn: false },
+        );
     }
 
     /// Handles the response to an admin operation on core 0: completes a user table change, or tells the shard master
@@ -198,11 +203,11 @@ impl Core {
             (AdminOutcome::Placement(answer), _) if ticket & USER_EDIT_ID_BIT != 0 => {
                 let answer = answer.as_ref().map(drop).map_err(|refusal| refusal.message.clone());
                 self.auth.user_editor.handle_result(ticket ^ USER_EDIT_ID_BIT, answer, self.now);
-                self.pump_editor();
+                self.drive_user_editor();
             }
             (AdminOutcome::Group(Err(_)), Some((group, author))) => {
                 let request = MasterRequest::Attribute { group, author, is_withdrawn: true };
-                self.ask_master(NO_TICKET, request);
+                self.ask_master(UNUSED_REQUEST_ID, request);
             }
             _ => {}
         }

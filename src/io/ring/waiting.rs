@@ -6,18 +6,18 @@ use super::core::Core;
 use crate::system::WaitParams;
 
 impl Core {
-    /// Submits the queued operations, and waits for the next turn. `did_work`: the last turn ran the reactor.
+    /// Submits queued I/O, and waits for an event or timer. `did_work` is whether the last iteration ran the reactor.
     pub(super) fn wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
-        self.sockets.submit_to_nodes(&mut self.ring);
+        self.sockets.submit_peer_io(&mut self.ring);
         self.disk.submit(&mut self.ring);
         self.mesh.flush(&mut self.ring);
-        self.sockets.submit_to_clients(&mut self.ring);
+        self.sockets.submit_client_io(&mut self.ring);
 
         let until_tick =
             WaitParams { min_events: 1, timeout: self.ticks.next_tick_at().since(self.now) };
-        let mut wait = self.batcher.wait_hint(self.now).unwrap_or(until_tick);
+        let mut wait = self.batcher.wait_params(self.now).unwrap_or(until_tick);
         let pipelines_due =
             self.resp.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
         let precise = [
@@ -47,7 +47,8 @@ impl Core {
         self.mesh.mark_awake();
     }
 
-    /// Busy-polls on a dedicated CPU, to avoid the latency of waking up. Returns whether the wait is over.
+    /// Busy-polls on a dedicated CPU, to avoid the latency of waking up. Returns whether an event arrived or `at_most`
+    /// elapsed.
     fn busy_poll(&mut self, at_most: Micros) -> bool {
         let config = &self.node.config;
         let span = Micros(config.idle_poll_time_us);
@@ -65,7 +66,7 @@ impl Core {
             }
             std::hint::spin_loop();
             let before = std::mem::replace(&mut now, self.node.clock.now());
-            // Cap the time at `until`: any excess means that the thread was descheduled and used no CPU.
+            // Count polling time only up to `until`: any excess means that the thread was descheduled and used no CPU.
             self.metrics.poll_time.0 += now.min(until).since(before).0;
         }
         at_most <= span

@@ -32,7 +32,7 @@ pub(super) fn serve_client(
             Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error),
         }
-        let (loading, mut replies) = (Loading::new(progress.percent(), true), String::new());
+        let (loading, mut replies) = (Loading::new(progress.percent_done(), true), String::new());
         let step = loop {
             let step = parser.step(&input, &PARSER_LIMITS);
             let Ok(ParseStep::Command(length)) = step else { break step };

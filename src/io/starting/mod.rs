@@ -24,7 +24,7 @@ use crate::system::{Clock, service_manager, threads};
 
 const LOG_TARGET: &str = "sunstar_io::admin::starting";
 
-/// How often the ports are polled.
+/// How often the startup thread polls the node's ports for new connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_INTERVAL: Micros = Micros::from_secs(1);
 /// How often progress is logged while replay is stalled for lack of a quorum or memory.
@@ -95,7 +95,7 @@ impl StartupReporter {
 
     /// Notes that a core has applied its log. The last core logs a summary of the recovery.
     pub(crate) fn core_recovered(&self, node: NodeId) {
-        if self.progress.core_recovered() {
+        if self.progress.mark_core_recovered() {
             let since = self.clock.now().since(self.started_at);
             let report = self.progress.report(since);
             tracing::info!(
@@ -124,7 +124,7 @@ impl ReporterThread {
         service_manager::notify_recovering(&self.status_line());
         while self.poll_phase(phases) && !self.progress.is_loaded() {
             let waits = matches!(self.phase, Phase::Discovering(Some(_)));
-            if self.is_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
+            if self.is_report_due(&mut reported_at, if waits { interval } else { LOG_INTERVAL }) {
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
                 if waits {
                     interval = STALLED_LOG_INTERVAL;
@@ -171,7 +171,7 @@ impl ReporterThread {
             let remaining = self.progress.entries_left();
             let is_stalled = remaining == last_remaining;
             let interval = if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL };
-            if self.is_due(&mut reported_at, interval) {
+            if self.is_report_due(&mut reported_at, interval) {
                 let reason = if is_stalled { "; waiting for a leader or for memory" } else { "" };
                 let line = format!("{}{reason}", self.status_line());
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
@@ -189,7 +189,7 @@ impl ReporterThread {
         service_manager::notify_ready("running");
     }
 
-    fn is_due(&self, reported_at: &mut Time, interval: Micros) -> bool {
+    fn is_report_due(&self, reported_at: &mut Time, interval: Micros) -> bool {
         let now = self.clock.now();
         let is_due = now.since(*reported_at) >= interval;
         if is_due {
@@ -240,7 +240,7 @@ impl ReporterThread {
             {
                 let (security, progress) = (ports.security.clone(), self.progress.clone());
                 let answer = move || {
-                    let accepts_plain = security.accepts_plain(Port::Resp);
+                    let accepts_plain = security.accepts_plaintext(Port::Resp);
                     loop {
                         match open_stream(stream.try_clone()?, security.tls.as_ref(), accepts_plain)
                         {
@@ -337,9 +337,9 @@ pub(crate) mod tests {
         let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
         let reporter =
             StartupReporter::spawn(NodeId(1), 2, Clock::start(), ports).expect("a thread");
-        reporter.progress.add_expected(3_000_000);
-        reporter.progress.advance(1_000_000);
-        reporter.progress.core_loaded();
+        reporter.progress.add_total_bytes(3_000_000);
+        reporter.progress.add_done_bytes(1_000_000);
+        reporter.progress.mark_core_loaded();
         let request =
             |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"));
         assert!(request("/livez").starts_with("HTTP/1.1 200 OK\r\n"));
@@ -361,8 +361,8 @@ pub(crate) mod tests {
         let ports = Ports { admin: None, resp: vec![listener], security: Security::default() };
         let reporter =
             StartupReporter::spawn(NodeId(1), 1, Clock::start(), ports).expect("a thread");
-        reporter.progress.add_expected(1_000);
-        reporter.progress.advance(500);
+        reporter.progress.add_total_bytes(1_000);
+        reporter.progress.add_done_bytes(500);
         let error = "-LOADING Redis is loading the dataset in memory (10% done)\r\n";
         let info = "$50\r\n# Persistence\r\nloading:1\r\nloading_loaded_perc:10\r\n\r\n";
         for (request, expected) in [
@@ -374,7 +374,7 @@ pub(crate) mod tests {
             client.read_exact(&mut answer).expect("answered");
             assert_eq!(String::from_utf8_lossy(&answer), expected);
         }
-        reporter.progress.core_loaded();
+        reporter.progress.mark_core_loaded();
         assert_eq!(client.read(&mut [0]).expect("closed in order"), 0);
     }
 }

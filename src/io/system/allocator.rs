@@ -16,7 +16,7 @@ const MIN_ALIGN: usize = 8;
 #[derive(Debug)]
 pub struct Allocator;
 
-/// Calls the allocator that owns the blocks of `$layout`.
+/// Forwards a call to mimalloc, or to the system allocator if `$layout` is aligned to 4 KiB or more.
 macro_rules! delegate {
     ($layout:ident, $($call:tt)+) => {
         // SAFETY: the caller upholds the `GlobalAlloc` contract, and the arguments are forwarded unchanged.
@@ -56,7 +56,7 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 /// Returns this thread's free pages to the OS. Scans all of the thread's pages.
-pub(crate) fn purge() {
+pub(crate) fn release_free_pages() {
     // SAFETY: `mi_collect` takes no pointer, and any thread may call it from outside the allocator.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }

@@ -10,7 +10,7 @@ use sunstar_base::{Time, WallTime};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     /// The time since boot when the process started.
-    origin: Duration,
+    uptime_at_start: Duration,
     /// The offset from `Time` to the wall clock at the start, in µs.
     wall_clock_offset: u64,
 }
@@ -20,16 +20,16 @@ const START_TIME_US: u64 = 3_600_000_000;
 
 /// The smallest wall clock shift that is reported, in µs. Smaller ones may only reflect that the wall and monotonic
 /// clocks are not read atomically.
-const WALL_SHIFT_MIN: u64 = 20_000;
+const WALL_CLOCK_SHIFT_MIN: u64 = 20_000;
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        let clock = Self { origin: time_since_boot(), wall_clock_offset: 0 };
+        let clock = Self { uptime_at_start: time_since_boot(), wall_clock_offset: 0 };
         Self { wall_clock_offset: clock.wall_offset_now(), ..clock }
     }
 
     pub(crate) fn now(&self) -> Time {
-        Time(START_TIME_US + to_micros(time_since_boot().saturating_sub(self.origin)))
+        Time(START_TIME_US + to_micros(time_since_boot().saturating_sub(self.uptime_at_start)))
     }
 
     /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
@@ -40,7 +40,7 @@ impl Clock {
     /// Returns the current offset from `Time` to the wall clock, if it has shifted from `known`.
     pub(crate) fn changed_wall_offset(&self, known: u64) -> Option<u64> {
         let offset = self.wall_offset_now();
-        (offset.abs_diff(known) >= WALL_SHIFT_MIN).then_some(offset)
+        (offset.abs_diff(known) >= WALL_CLOCK_SHIFT_MIN).then_some(offset)
     }
 
     /// Converts `now` to wall-clock time, using the current offset.
@@ -98,9 +98,9 @@ mod tests {
         let clock = Clock::start();
         let known = clock.wall_clock_offset();
         assert_eq!(clock.changed_wall_offset(known), None);
-        let before = known - 2 * WALL_SHIFT_MIN;
+        let before = known - 2 * WALL_CLOCK_SHIFT_MIN;
         let moved = clock.changed_wall_offset(before).expect("it was set ahead since");
-        assert!(moved.abs_diff(known) < WALL_SHIFT_MIN);
+        assert!(moved.abs_diff(known) < WALL_CLOCK_SHIFT_MIN);
         assert!(clock.now() >= Time(START_TIME_US));
     }
 }

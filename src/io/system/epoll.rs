@@ -24,18 +24,18 @@ use super::notifier::Notifier;
 use super::operations::{Completion, FileIo, Interest, WaitParams};
 use super::syscall_count;
 
-/// The tag of the eventfd that signals completed file I/O. It is above all watch tags.
+/// The epoll ID of the eventfd that signals completed file I/O. It is higher than any ID that callers may use.
 const FILE_IO_TAG: u64 = u64::MAX;
 /// The maximum number of events per `epoll_wait`. The kernel returns the remainder in later calls.
 const EVENTS_MAX: usize = 1_024;
 
 pub(crate) struct Epoll {
     descriptor: OwnedFd,
-    /// The descriptor of each tag that is watched, and the events that are still awaited.
+    /// Each polled file descriptor and the events still awaited on it, by the caller's operation ID (tag).
     watches: Map<u64, (RawFd, EventFlags)>,
     file_io_threads: FileIoThreads,
     /// Whether a failed epoll registration has already been logged.
-    has_warned: bool,
+    logged_register_error: bool,
     events: Vec<Event>,
     pub(super) completions: Vec<Completion>,
 }
@@ -51,7 +51,7 @@ impl Epoll {
             descriptor,
             watches: Map::default(),
             file_io_threads: FileIoThreads::start(&notifier)?,
-            has_warned: false,
+            logged_register_error: false,
             events: Vec::with_capacity(EVENTS_MAX),
             completions: Vec::new(),
         })
@@ -65,7 +65,7 @@ impl Epoll {
 
     /// Cancels a watch. Its one-shot registration stays in the kernel, and a later event is ignored.
     pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
-        self.complete(tag, epoll_flags(interest));
+        self.complete_watches(tag, epoll_flags(interest));
     }
 
     pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
@@ -91,7 +91,7 @@ impl Epoll {
         let mut events = std::mem::take(&mut self.events);
         for Event { flags, data } in events.drain(..) {
             let has_ended = flags.intersects(EventFlags::ERR | EventFlags::HUP);
-            self.complete(data.u64(), if has_ended { EventFlags::all() } else { flags });
+            self.complete_watches(data.u64(), if has_ended { EventFlags::all() } else { flags });
             self.register(data.u64());
         }
         self.events = events;
@@ -121,7 +121,7 @@ impl Epoll {
         epoll::wait(&self.descriptor, spare_capacity(&mut self.events), Some(&timeout)).map(drop)
     }
 
-    /// Arms a one-shot registration for the events that `tag` awaits, if any.
+    /// Registers the descriptor identified by `tag` with epoll (`EPOLLONESHOT`) for the events it awaits, if any.
     #[expect(unsafe_code, reason = "a watch knows its descriptor only by number, as on io_uring")]
     fn register(&mut self, tag: u64) {
         let Some(&(number, awaited)) = self.watches.get(&tag) else { return };
@@ -136,15 +136,15 @@ impl Epoll {
         // The kernel is out of memory or watches. Report a spurious event, so that the socket's owner retries its I/O
         // and registers again.
         if let Err(error) = registered {
-            if !std::mem::replace(&mut self.has_warned, true) {
+            if !std::mem::replace(&mut self.logged_register_error, true) {
                 tracing::warn!(%error, "a socket cannot be watched, so the core spins: raise fs.epoll.max_user_watches");
             }
-            self.complete(tag, awaited);
+            self.complete_watches(tag, awaited);
         }
     }
 
-    /// Ends the watches of `tag` that await one of `events`.
-    fn complete(&mut self, tag: u64, events: EventFlags) {
+    /// Reports those of `events` that the descriptor identified by `tag` awaits, and stops polling for them.
+    fn complete_watches(&mut self, tag: u64, events: EventFlags) {
         let Some((_, awaited)) = self.watches.get_mut(&tag) else { return };
         let ended = *awaited & events;
         *awaited -= ended;

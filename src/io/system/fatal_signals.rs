@@ -16,7 +16,7 @@ const SIGNALS: [c_int; 5] = [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV];
 const STACK_BYTES: usize = 256 << 10;
 
 /// The timeout of a crash report in seconds, since it may deadlock on a lock held at the crash.
-const REPORT_SECONDS_MAX: u32 = 5;
+const CRASH_REPORT_TIMEOUT_S: u32 = 5;
 
 static HANDLER_STATE: OnceLock<HandlerState> = OnceLock::new();
 
@@ -56,7 +56,7 @@ pub(crate) fn reserve_signal_stack() -> io::Result<()> {
 
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
     // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
-    unsafe { libc::alarm(REPORT_SECONDS_MAX) };
+    unsafe { libc::alarm(CRASH_REPORT_TIMEOUT_S) };
     let before = HANDLER_STATE.get().and_then(|state| {
         (state.report_crash)(signal);
         state.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)

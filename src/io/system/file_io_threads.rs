@@ -17,8 +17,8 @@ const THREADS_MAX: usize = 8;
 pub(super) struct FileIoThreads {
     /// The I/O threads. There is at least one, and another is spawned when all are busy.
     threads: Vec<IoThread>,
-    mailbox: Mailbox<FinishedIo>,
-    finished: Receiver<FinishedIo>,
+    completion_sender: Mailbox<FinishedIo>,
+    completions: Receiver<FinishedIo>,
 }
 
 struct IoThread {
@@ -35,8 +35,8 @@ struct FinishedIo {
 impl FileIoThreads {
     /// Starts the first I/O thread. `notifier` is signalled whenever an operation completes.
     pub(super) fn start(notifier: &Arc<Notifier>) -> io::Result<Self> {
-        let (mailbox, finished) = Mailbox::new(notifier);
-        let mut started = Self { threads: Vec::new(), mailbox, finished };
+        let (completion_sender, completions) = Mailbox::new(notifier);
+        let mut started = Self { threads: Vec::new(), completion_sender, completions };
         started.add_thread()?;
         Ok(started)
     }
@@ -53,7 +53,7 @@ impl FileIoThreads {
     }
 
     pub(super) fn take_completion(&mut self) -> Option<Completion> {
-        let FinishedIo { thread_index, file_io, result } = self.finished.try_recv().ok()?;
+        let FinishedIo { thread_index, file_io, result } = self.completions.try_recv().ok()?;
         self.threads[thread_index].in_flight -= 1;
         Some(Completion::FileIoDone(file_io, result))
     }
@@ -63,7 +63,7 @@ impl FileIoThreads {
     }
 
     fn add_thread(&mut self) -> io::Result<()> {
-        let (mailbox, thread_index) = (self.mailbox.clone(), self.threads.len());
+        let (mailbox, thread_index) = (self.completion_sender.clone(), self.threads.len());
         let worker = Worker::start("log-io", move |mut file_io, _| {
             let result = read_or_write(&mut file_io);
             mailbox.post(FinishedIo { thread_index, file_io, result });

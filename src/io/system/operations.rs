@@ -12,7 +12,7 @@ use super::receive_buffers::Buffer;
 /// The highest tag (caller-chosen ID) that a poll or wake-up operation may have.
 pub(super) const TAG_MAX: u64 = (1 << 60) - 1;
 
-/// What a descriptor is watched for.
+/// The kind of I/O event to wait for on a file descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Interest {
     Readable,
@@ -31,7 +31,7 @@ pub(crate) struct FileIo {
     pub(crate) length: usize,
 }
 
-/// The result of an operation, with the tag that it was given.
+/// The result of an I/O operation, with the caller-chosen ID (tag) under which it was submitted.
 pub(crate) enum Completion {
     /// The descriptor is readable, or its poll or receive operation has ended for another reason.
     Readable(u64),

@@ -47,7 +47,7 @@ impl ReceiveBuffers {
             )
         }?;
         let mut buffers = Self { ring_entries, memory, tail: 0 };
-        (0..BUFFER_COUNT).for_each(|id| buffers.provide(id));
+        (0..BUFFER_COUNT).for_each(|id| buffers.provide_to_kernel(id));
         Ok(buffers)
     }
 
@@ -64,10 +64,10 @@ impl ReceiveBuffers {
     #[expect(clippy::needless_pass_by_value, reason = "the kernel overwrites it from now on")]
     pub(super) fn recycle(&mut self, buffer: Buffer) {
         assert_eq!(buffer.start, self.buffer_ptr(buffer.id), "a buffer of another ring");
-        self.provide(buffer.id);
+        self.provide_to_kernel(buffer.id);
     }
 
-    fn provide(&mut self, id: u16) {
+    fn provide_to_kernel(&mut self, id: u16) {
         // SAFETY: the index is within the list. Fewer than `BUFFER_COUNT` buffers are listed, so this entry is free.
         let entry = unsafe { &mut *self.ring_entries.add(usize::from(self.tail % BUFFER_COUNT)) };
         entry.set_addr(self.buffer_ptr(id) as u64);

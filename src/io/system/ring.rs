@@ -62,7 +62,7 @@ impl Ring {
         }
     }
 
-    /// Cancels a watch. Its final completion is still delivered, possibly after more received bytes.
+    /// Cancels a poll or receive. Its final completion is still delivered, possibly after more received bytes.
     pub(crate) fn cancel(&mut self, tag: u64, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.cancel(tag, interest),
@@ -129,7 +129,7 @@ impl Ring {
         }
     }
 
-    /// Moves the completed operations to the vector `empty`.
+    /// Moves the results of completed I/O operations into the given vector, which must be empty.
     pub(crate) fn take_completions(&mut self, empty: &mut Vec<Completion>) {
         assert!(empty.is_empty(), "{} completions were not handled", empty.len());
         let completions = match self {

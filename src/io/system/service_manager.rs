@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// How far each progress report postpones the unit's start timeout.
+/// How far each recovery progress report extends systemd's start timeout.
 const TIMEOUT_EXTENSION: Duration = Duration::from_mins(1);
 /// How long sending a notification may block while systemd's socket is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);

@@ -49,10 +49,10 @@ const OP_WITH_BUFFER: u64 = 3;
 const OP_WAKE: u64 = 4;
 const OP_IGNORED: u64 = 5;
 
-/// The number of deferred completions that Linux 6.13+ processes per call, unless more are awaited.
+/// The number of deferred completions that Linux 6.13+ processes per `io_uring_enter`, unless more are awaited.
 const COMPLETIONS_PER_ENTER: usize = 20;
 /// The maximum number of extra system calls per event-loop turn to fetch deferred completions.
-const EXTRA_ENTERS_MAX: usize = 8;
+const EXTRA_SYSCALLS_MAX: usize = 8;
 
 enum PendingOperation {
     Send(u64, Vec<u8>),
@@ -67,7 +67,7 @@ pub(crate) struct Uring {
     /// The buffers of operations in flight, which the kernel may still read or write.
     in_flight: Vec<Option<PendingOperation>>,
     free_indexes: Vec<usize>,
-    /// The number of queued operations that complete during submission and must not end the wait.
+    /// The number of queued operations that complete during submission, and so do not count as awaited events.
     inline_completions: u32,
     /// Descriptors to close after the next submission. Queued operations may name them, so their
     /// numbers must not be reused yet.
@@ -172,7 +172,7 @@ impl Uring {
         let has_events = self.completions.iter().any(Completion::counts_toward_wait);
         let events = self.enter(if has_events { WaitParams::NON_BLOCKING } else { wait });
         if self.features.defer_taskrun && events >= COMPLETIONS_PER_ENTER {
-            for _ in 0..EXTRA_ENTERS_MAX {
+            for _ in 0..EXTRA_SYSCALLS_MAX {
                 if self.enter(WaitParams::NON_BLOCKING) < COMPLETIONS_PER_ENTER {
                     break;
                 }
@@ -243,7 +243,7 @@ impl Uring {
                     let index = usize::try_from(tag).expect("it was a place");
                     free_indexes.push(index);
                     let operation = in_flight[index].take().expect("an operation completes once");
-                    let result = result_of(&entry);
+                    let result = cqe_result(&entry);
                     completions.push(match operation {
                         PendingOperation::Send(tag, bytes) => Completion::Sent(tag, bytes, result),
                         PendingOperation::FileIo(io) => Completion::FileIoDone(io, result),
@@ -286,7 +286,7 @@ fn on_receive(
     buffers: &ReceiveBuffers,
     completions: &mut Vec<Completion>,
 ) {
-    let result = result_of(entry);
+    let result = cqe_result(entry);
     if let Some(id) = cqueue::buffer_select(entry.flags()) {
         // SAFETY: this completion has just reported that length for buffer `id`.
         let buffer = unsafe { buffers.take_filled(id, *result.as_ref().unwrap_or(&0)) };
@@ -299,13 +299,13 @@ fn on_receive(
             Err(error) if !error.raw_os_error().is_some_and(is_transient) => {
                 Completion::ReceiveFailed(tag, error)
             }
-            // Fall back to a normal read, which finds the end of stream or the bytes that got no buffer.
+            // The multishot receive has ended. Fall back to a normal read, which finds EOF or the remaining bytes.
             _ => Completion::Readable(tag),
         });
     }
 }
 
-fn result_of(entry: &cqueue::Entry) -> io::Result<usize> {
+fn cqe_result(entry: &cqueue::Entry) -> io::Result<usize> {
     usize::try_from(entry.result()).map_err(|_| io::Error::from_raw_os_error(-entry.result()))
 }
 

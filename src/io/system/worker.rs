@@ -46,8 +46,7 @@ pub(crate) struct Worker<J> {
 }
 
 impl<J: Send + 'static> Worker<J> {
-    /// Starts a thread that passes each job to `work`, which should return soon once its flag is
-    /// raised.
+    /// Starts a thread that passes each job to `work`, which should return soon once its `CancelFlag` is raised.
     pub(crate) fn start(
         name: &str,
         mut work: impl FnMut(J, &CancelFlag) + Send + 'static,
@@ -72,7 +71,7 @@ impl<J> Drop for Worker<J> {
         self.stop_flag.raise();
         if let Some((jobs, thread)) = self.thread.take() {
             drop(jobs);
-            // A panic of the thread was reported when it happened.
+            // Ignore the result of the join, because a panic in the worker thread has already been reported.
             let _ = thread.join();
         }
     }

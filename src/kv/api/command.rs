@@ -106,7 +106,7 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// Guesses the slot and hash of one of a call's keys, skipping envelopes and a script call's header.
+/// Guesses the slot and hash of one key of an encoded command, skipping internal wrappers and any script header.
 #[inline]
 pub(crate) fn locate_call_key(slot: Slot, call: &[u8]) -> Location {
     let call = sources::split(call).map_or(call, |(_, rest)| rest);
@@ -115,7 +115,7 @@ pub(crate) fn locate_call_key(slot: Slot, call: &[u8]) -> Location {
     Location::guess_from_call(slot, strip_script_header(call).unwrap_or(call))
 }
 
-/// Strips `RUN flags grants function source` from a script call, so that it starts at the key count.
+/// Strips the name, flags, permissions, function and source from an internal script call, so it starts at `numkeys`.
 #[inline]
 fn strip_script_header(call: &[u8]) -> Option<&[u8]> {
     let head =

@@ -18,11 +18,11 @@ pub struct Limits {
     /// fits, and at most `reply_max`.
     pub inline_reply_bytes_max: usize,
     /// The bytes by which a running call may exceed its memory limit, since its undo journal holds the old values.
-    pub journal_max: u64,
+    pub undo_bytes_max: u64,
     /// The fixed part of the memory reserve for calls that add no user data. A sixteenth of the limit is added to it.
-    pub reserve_bytes_min: u64,
+    pub memory_reserve_min: u64,
     /// The number of instructions after which a call yields to its core's event loop. Does not affect results.
-    pub slice_work: u64,
+    pub time_slice_work: u64,
 }
 
 impl Limits {
@@ -33,9 +33,9 @@ impl Limits {
         reply_max: CALL_REPLY_MAX,
         long_reply_max: usize::MAX,
         inline_reply_bytes_max: CALL_REPLY_MAX,
-        journal_max: 64 << 20,
-        reserve_bytes_min: 256 << 10,
-        slice_work: 400_000,
+        undo_bytes_max: 64 << 20,
+        memory_reserve_min: 256 << 10,
+        time_slice_work: 400_000,
     };
 }
 

@@ -10,7 +10,7 @@ pub struct LookupCounts {
 }
 
 impl LookupCounts {
-    pub(crate) const fn with_lookup(self, found: bool) -> Self {
+    pub(crate) const fn with_hit_or_miss(self, found: bool) -> Self {
         let hits = self.hits.saturating_add(found as u32);
         let misses = self.misses.saturating_add(!found as u32);
         Self { hits, misses }

@@ -7,7 +7,7 @@
 //! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
 //! and bounds only data.
 
-use sunstar_store::allocation::ESTIMATE_STEP_MAX;
+use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
@@ -16,9 +16,9 @@ use crate::planted::{PlantedBug, is_planted};
 /// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
-/// A cross-group transaction copies a chunked call's data this many times. So the call's memory requirement is treated
-/// as known while it stays within this multiple of the upload's size.
-const STAGED_COPY_FACTOR: u64 = 5;
+/// How many times a cross-group transaction copies the data of a call that was uploaded in chunks. The call's memory
+/// requirement counts as known while it stays within this multiple of the upload's size.
+const UPLOAD_COPY_FACTOR: u64 = 5;
 
 /// The limit on the state's size during one log entry. A command that does not grow the state always runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct DataLimit {
 }
 
 impl DataLimit {
-    /// Returns how many bytes the next command may add to [`SlotTables::total_data`].
+    /// Returns how many bytes the next command may add to [`SlotTables::total_data`] under `maxmemory`.
     #[inline]
     pub(crate) const fn growth_bytes_max(self, tables: &SlotTables) -> u64 {
         self.bytes_max.saturating_sub(tables.total_data().unevictable(self.evictable_keys))
@@ -73,7 +73,7 @@ pub(crate) struct EntryMemoryLimits {
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
     pub(crate) largest_memory_need: Option<RequiredMemory>,
-    /// The fewest bytes by which a command has exceeded the data limit. Not replicated.
+    /// The fewest bytes by which any command has exceeded the group's share of `maxmemory`. Not replicated.
     pub(crate) data_excess_bytes: Option<u64>,
 }
 
@@ -85,10 +85,10 @@ impl Default for EntryMemoryLimits {
 }
 
 impl EntryMemoryLimits {
-    /// Records that a command was rolled back for lack of memory. Returns whether the rejection is final.
+    /// Records that a command was rolled back for lack of memory. Returns true to reject it, false to defer it.
     pub(crate) fn record_shortage(&mut self, oom: OutOfMemory) -> bool {
         match oom {
-            OutOfMemory::StateLimit(need) => {
+            OutOfMemory::StateSizeLimit(need) => {
                 self.largest_memory_need = self.largest_memory_need.max(Some(need));
                 self.size_limit.is_hard
             }
@@ -103,20 +103,20 @@ impl EntryMemoryLimits {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutOfMemory {
-    /// The command exceeds its log entry's limit on the size of the state.
-    StateLimit(RequiredMemory),
+    /// The command would grow the group's state beyond the size limit that its log entry carries.
+    StateSizeLimit(RequiredMemory),
     DataLimit {
         excess_bytes: u64,
     },
 }
 
-/// The memory available to the tables during one command. The methods take the tables' current size in bytes.
+/// The memory that a group's keys may use during one command. The methods take the keys' current size in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget {
-    /// The size of the tables when the command began.
+    /// The memory use of the key tables when the command began, in bytes.
     baseline_bytes: u64,
     /// The total size of the chunks in which the command was uploaded, or 0.
-    staged_bytes: u64,
+    uploaded_bytes: u64,
     /// The size of the sessions and host metadata, in bytes.
     overhead_bytes: u64,
     /// The limit on the size of the whole state, in bytes.
@@ -132,10 +132,10 @@ pub(crate) struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// The budget for work that must never be rejected.
+    /// No memory limit, for commands that must not fail, such as a committed transaction's writes.
     pub(crate) const UNLIMITED: Self = Self {
         baseline_bytes: 0,
-        staged_bytes: 0,
+        uploaded_bytes: 0,
         overhead_bytes: 0,
         bytes_max: u64::MAX,
         reserve_bytes: 0,
@@ -153,13 +153,13 @@ impl MemoryBudget {
     ) -> Self {
         let bytes_max =
             if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { size_limit.bytes_max };
-        let reserve_bytes = bytes_max / 16 + limits.reserve_bytes_min;
+        let reserve_bytes = bytes_max / 16 + limits.memory_reserve_min;
         Self {
             baseline_bytes,
             overhead_bytes,
             bytes_max,
             reserve_bytes,
-            journal_bytes_max: limits.journal_max,
+            journal_bytes_max: limits.undo_bytes_max,
             ..Self::UNLIMITED
         }
     }
@@ -171,13 +171,13 @@ impl MemoryBudget {
             tables.total_data().bytes.saturating_add(limit.growth_bytes_max(tables));
     }
 
-    /// Checks the data limit at the end of a command that adds user data.
+    /// Checks the group's share of `maxmemory` at the end of a command that adds user data.
     #[inline]
-    pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
+    pub(crate) const fn check_maxmemory(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
         self.check_data_with_extra(tables, 0)
     }
 
-    /// Like [`Self::check_data`], but counts `more` additional bytes of data.
+    /// Like [`Self::check_maxmemory`], but counts `more` additional bytes of data.
     #[inline]
     pub(crate) const fn check_data_with_extra(
         &self,
@@ -190,33 +190,34 @@ impl MemoryBudget {
         }
     }
 
-    /// Checks the data limit in the middle of a call, with slack because the call may still remove data.
+    /// Checks `maxmemory` in the middle of a script or transaction, with slack because it may still remove data.
     #[inline]
     pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
         let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
-        if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
+        if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_maxmemory(tables) }
     }
 
-    /// On a final attempt, returns how many bytes a call that adds no user data may still store.
-    pub(crate) fn final_attempt_headroom(&self, tables: u64) -> Option<u64> {
+    /// Returns how many bytes a command that adds no user data may still store; `None` unless this is its last attempt.
+    pub(crate) fn free_bytes_if_last_attempt(&self, tables: u64) -> Option<u64> {
         self.is_final_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
     }
 
-    /// Returns a threshold: a native command needs no memory check if the tables plus twice its size stay below it.
-    pub(crate) const fn unchecked_bytes_max(size_limit: SizeLimit, others: u64) -> u64 {
-        size_limit.bytes_max.saturating_sub(others + 2 * ESTIMATE_STEP_MAX)
+    /// Returns the size below which memory checks are skipped: a native-protocol command certainly fits if the key
+    /// tables' size plus twice the command's size is less.
+    pub(crate) const fn memory_check_threshold(size_limit: SizeLimit, others: u64) -> u64 {
+        size_limit.bytes_max.saturating_sub(others + 2 * ONE_BYTE_GROWTH_MAX)
     }
 
     /// Subtracts `bytes`, the size of the command's own uploaded chunks, from the tables' initial size.
-    pub(crate) const fn exclude_staged_bytes(&mut self, bytes: u64) {
+    pub(crate) const fn exclude_uploaded_bytes(&mut self, bytes: u64) {
         self.baseline_bytes = self.baseline_bytes.saturating_sub(bytes);
-        self.staged_bytes = bytes;
+        self.uploaded_bytes = bytes;
     }
 
     /// Exempts the tables' growth so far from the memory limit. A cross-group transaction must store internal records
     /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
     /// one prepare record and one abort fence, and commit decisions are short-lived.
-    pub(crate) fn exempt_growth(&mut self, tables: u64) {
+    pub(crate) fn exempt_growth_from_limit(&mut self, tables: u64) {
         self.baseline_bytes = self.baseline_bytes.max(tables);
     }
 
@@ -229,7 +230,7 @@ impl MemoryBudget {
     /// plus the call's journal.
     pub(crate) fn check_mid_call(&self, used_bytes: u64) -> Result<(), OutOfMemory> {
         let is_bounded = used_bytes.saturating_sub(self.baseline_bytes)
-            <= STAGED_COPY_FACTOR * self.staged_bytes;
+            <= UPLOAD_COPY_FACTOR * self.uploaded_bytes;
         let counted_bytes = used_bytes.saturating_sub(self.journal_bytes_max);
         self.check_size(counted_bytes, self.reserve_bytes, is_bounded)
     }
@@ -240,9 +241,9 @@ impl MemoryBudget {
     }
 
     /// Returns the out-of-memory error for a call that has used up its budget and needs an unknown amount more.
-    pub(crate) fn exhausted_error(&self) -> OutOfMemory {
+    pub(crate) fn out_of_memory_error(&self) -> OutOfMemory {
         let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
-        OutOfMemory::StateLimit(RequiredMemory { bytes, is_size_known: false })
+        OutOfMemory::StateSizeLimit(RequiredMemory { bytes, is_size_known: false })
     }
 
     fn table_bytes_max(&self) -> u64 {
@@ -250,8 +251,8 @@ impl MemoryBudget {
         with_reserve.saturating_sub(self.overhead_bytes).max(self.baseline_bytes)
     }
 
-    /// Checks that the session has memory to cache a call's reply. Reads among pipelined writes are cached too, so
-    /// replies are rejected only once the sessions already exceed `journal_max`.
+    /// Checks that there is memory to cache a reply for retries. Reads among pipelined writes are cached too, so a
+    /// reply is rejected only once the sessions already take more than `journal_bytes_max`.
     pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), OutOfMemory> {
         if reply <= SMALL_REPLY_BYTES_MAX || self.overhead_bytes <= self.journal_bytes_max {
             return Ok(());
@@ -265,7 +266,7 @@ impl MemoryBudget {
         if fits {
             Ok(())
         } else {
-            Err(OutOfMemory::StateLimit(RequiredMemory { bytes, is_size_known }))
+            Err(OutOfMemory::StateSizeLimit(RequiredMemory { bytes, is_size_known }))
         }
     }
 }

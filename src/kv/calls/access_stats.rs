@@ -2,7 +2,7 @@
 //! entry's reply depends on it.
 
 use sunstar_commands::Id;
-use sunstar_store::slots::Usage;
+use sunstar_store::slots::AccessStat;
 use sunstar_store::table::{Entry, Location, Name};
 
 use super::arguments::Args;
@@ -22,7 +22,7 @@ impl Keyspace<'_> {
             | Id::EXPIRETIME
             | Id::PEXPIRETIME
             | Id::Call(_) => false,
-            _ => self.touches_keys,
+            _ => self.updates_access_stats,
         };
         if touches {
             for (at, name) in args.keys().map(|key| self.locate_key(key)) {
@@ -42,12 +42,12 @@ impl Keyspace<'_> {
     }
 
     /// Returns this replica's access statistics for `key`; `None` while applying a log entry.
-    pub(crate) fn access_stats(&self, key: &[u8]) -> Option<Usage> {
+    pub(crate) fn access_stats(&self, key: &[u8]) -> Option<AccessStat> {
         let (at, name) = self.locate_key(key);
         self.tables().key_usage(at, name).filter(|_| !self.is_in_log_entry())
     }
 
-    pub(crate) fn set_access_stats(&self, key: &[u8], stats: Usage) {
+    pub(crate) fn set_access_stats(&self, key: &[u8], stats: AccessStat) {
         let (at, name) = self.locate_key(key);
         self.tables().set_key_usage(at, name, stats);
     }

@@ -56,22 +56,22 @@ impl<'a> Deref for Args<'a> {
 
 /// An end of a list or sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum CollectionEnd {
     First,
     Last,
 }
 
-impl End {
+impl CollectionEnd {
     /// Parses `word` as one of the two keywords for the first and the last end, such as `LEFT` and `RIGHT`.
     pub(crate) fn parse(word: &[u8], [first, last]: [&str; 2]) -> Result<Self, Failure> {
         if is_arg(word, first) || is_arg(word, last) {
-            Ok(Self::last_if(is_arg(word, last)))
+            Ok(Self::from_is_last(is_arg(word, last)))
         } else {
             Err(SYNTAX)
         }
     }
 
-    pub(crate) const fn last_if(is_last: bool) -> Self {
+    pub(crate) const fn from_is_last(is_last: bool) -> Self {
         if is_last { Self::Last } else { Self::First }
     }
 

@@ -10,7 +10,7 @@
 
 use sunstar_meter as meter;
 
-use super::failure::{Failure, over_limit};
+use super::failure::{Failure, limit_error};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::work;
@@ -24,7 +24,7 @@ pub(crate) fn run_atomically(
     space.tables_mut().begin_journal();
     let served = space.state().wakeups.len();
     let mut outcome = call(space, reply);
-    if !outcome.as_ref().is_err_and(Failure::is_limit) {
+    if !outcome.as_ref().is_err_and(Failure::is_limit_error) {
         outcome = check_work_and_reply(space, reply.len())
             .and_then(|()| {
                 let (budget, tables) = (&space.budget, space.tables());
@@ -34,11 +34,11 @@ pub(crate) fn run_atomically(
             })
             .and(outcome);
     }
-    if outcome.as_ref().is_err_and(Failure::is_limit) {
-        space.tables_mut().undo();
+    if outcome.as_ref().is_err_and(Failure::is_limit_error) {
+        space.tables_mut().undo_journal();
         space.state_mut().wakeups.truncate(served);
     } else {
-        space.tables_mut().commit();
+        space.tables_mut().commit_journal();
     }
     outcome
 }
@@ -55,18 +55,18 @@ pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Res
 /// Like [`check_call_limits`], after a command that has added to the call's reply.
 pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
     check_call_limits(space, reply.len())?;
-    if space.owner_id.is_some() { reply.check_size() } else { Ok(()) }
+    if space.chunk_owner.is_some() { reply.check_size() } else { Ok(()) }
 }
 
 pub(crate) fn check_work_and_reply(
     space: &Keyspace<'_>,
     reply_bytes: usize,
 ) -> Result<(), Failure> {
-    if meter::is_exhausted() {
-        return Err(work::exhausted_error());
+    if meter::is_over_limit() {
+        return Err(work::work_limit_error());
     }
     // A reply that cannot be chunked must fit one frame, including its header.
-    let head = if space.owner_id.is_some() { space.reply_header_len } else { 0 };
+    let head = if space.chunk_owner.is_some() { space.reply_header_len } else { 0 };
     if reply_bytes.saturating_sub(head) > space.reply_bytes_max() {
         Err(reply_too_long(space))
     } else {
@@ -77,5 +77,5 @@ pub(crate) fn check_work_and_reply(
 #[cold]
 pub(crate) fn reply_too_long(space: &Keyspace<'_>) -> Failure {
     let bytes_max = space.reply_bytes_max();
-    over_limit(format!("ERR the reply would exceed {bytes_max} bytes: ask for less in each call"))
+    limit_error(format!("ERR the reply would exceed {bytes_max} bytes: ask for less in each call"))
 }

@@ -17,13 +17,13 @@ pub(crate) struct Call<'a> {
     pub(crate) scope: Scope,
     /// The command's name and arguments, without the prefix that selects the database and slots.
     pub(crate) args: &'a [&'a [u8]],
-    /// The command's table row; `None` if the current cluster version does not have the command.
+    /// The command's entry in the command table; `None` if the current cluster version does not have the command.
     pub(crate) command: Option<&'static Command>,
 }
 
 impl<'a> Call<'a> {
     #[inline]
-    pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
+    pub(crate) fn from_args(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
         let (scope, args) = space.split_scope_prefix(args);
         let command = Command::from_call(args).filter(|it| space.supports_command(it));
         Self { scope, args, command }
@@ -38,7 +38,7 @@ impl<'a> Call<'a> {
         self.command.map(|command| command.id)
     }
 
-    /// Executes the call in its scope. A call that fails has changed nothing.
+    /// Executes the command in its database and permitted slots. A command that fails has changed nothing.
     #[inline]
     pub(crate) fn run(self, space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
         self.run_with_dispatcher(space.dispatcher, space, reply)
@@ -58,7 +58,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns whether a command may wait for an element, alone or inside `ONCE`.
-    pub(crate) fn blocks(self, space: &Keyspace<'_>) -> bool {
+    pub(crate) fn may_block(self, space: &Keyspace<'_>) -> bool {
         let command = match self.id() {
             Some(Id::CALL_ONCE) if let [name, ..] = strip_once_envelope(self.args) => {
                 Command::by_name(name)
@@ -100,7 +100,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Appends the keys that were read to the reply, if the call began with `READS`.
+    /// Appends to the reply the keys that the call's scripts have read, if the client asked for that list.
     #[inline]
     pub(crate) fn append_read_keys(&mut self, reply: &mut Reply) {
         if let Some(keys) = self.read_keys.take() {
@@ -109,7 +109,7 @@ impl Keyspace<'_> {
     }
 
     pub(crate) fn call(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-        Call::resolve(self, args).run(self, reply)
+        Call::from_args(self, args).run(self, reply)
     }
 
     /// Executes a command in the current database and slot scope. May change the keyspace's current slot.

@@ -53,7 +53,7 @@ pub(crate) const fn static_limit(text: &'static str) -> Failure {
 }
 
 /// Creates an error for a Sunstar-specific limit, with a formatted message.
-pub(crate) const fn over_limit(text: String) -> Failure {
+pub(crate) const fn limit_error(text: String) -> Failure {
     Failure::Limit(Cow::Owned(text))
 }
 
@@ -65,16 +65,16 @@ impl From<OutOfMemory> for Failure {
 
 impl Failure {
     /// Returns whether the failure is specific to Sunstar. From cluster version 4 on, that rolls back the whole call.
-    pub(crate) const fn is_limit(&self) -> bool {
+    pub(crate) const fn is_limit_error(&self) -> bool {
         matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoMemory(_) | Self::Locked)
     }
 
-    /// Converts to a limit error with a new message. `NoMemory` and `Locked` are kept: they are sent as a status.
+    /// Rewords the failure as a limit error. `NoMemory` and `Locked` stay as they are, since they are sent as status codes.
     pub(crate) fn with_message(self, words: impl FnOnce(&str) -> String) -> Self {
         if matches!(self, Self::NoMemory(_) | Self::Locked) {
             self
         } else {
-            over_limit(words(self.message()))
+            limit_error(words(self.message()))
         }
     }
 
@@ -107,22 +107,23 @@ pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
     };
     let mut shown = String::new();
     for argument in &arguments[1..] {
-        if shown.len() >= QUOTED_BYTES_MAX {
+        if shown.len() >= ERROR_QUOTE_BYTES_MAX {
             break;
         }
-        let argument = text(argument, QUOTED_BYTES_MAX - shown.len());
+        let argument = text(argument, ERROR_QUOTE_BYTES_MAX - shown.len());
         shown.extend(["'", &argument, "' "]);
     }
-    let name = text(arguments[0], QUOTED_BYTES_MAX);
+    let name = text(arguments[0], ERROR_QUOTE_BYTES_MAX);
     owned_error(signal::unknown_command(&name, &shown))
 }
 
 /// Returns the error for a subcommand that does not exist.
 pub(crate) fn unknown_subcommand(arguments: &[&[u8]]) -> Failure {
-    let (name, sub) = (arguments[0], &arguments[1][..arguments[1].len().min(QUOTED_BYTES_MAX)]);
+    let (name, sub) =
+        (arguments[0], &arguments[1][..arguments[1].len().min(ERROR_QUOTE_BYTES_MAX)]);
     let (name, sub) = (String::from_utf8_lossy(name), String::from_utf8_lossy(sub));
     owned_error(format!("ERR unknown subcommand '{sub}'. Try {name} HELP."))
 }
 
 /// The approximate limit, in bytes, on the name or arguments quoted in an error message.
-const QUOTED_BYTES_MAX: usize = 128;
+const ERROR_QUOTE_BYTES_MAX: usize = 128;

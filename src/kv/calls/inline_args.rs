@@ -36,12 +36,12 @@ impl<'a> Arguments<'a> {
                 return Some(&self.inline[..=at]);
             }
         }
-        self.parse_spilled(rest)
+        self.parse_rest_on_heap(rest)
     }
 
     /// Parses the arguments after the first `INLINE_ARGS`, moving all of them to the heap.
     #[inline(never)]
-    fn parse_spilled(&mut self, mut rest: &'a [u8]) -> Option<&[&'a [u8]]> {
+    fn parse_rest_on_heap(&mut self, mut rest: &'a [u8]) -> Option<&[&'a [u8]]> {
         self.spilled.clear();
         self.spilled.reserve(4 * INLINE_ARGS);
         self.spilled.extend(self.inline);

@@ -23,8 +23,8 @@ use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
-use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, over_limit};
-use super::key_usage::{KeyUsage, LockRole};
+use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit_error};
+use super::key_usage::{KeyUsage, LockBehavior};
 use super::ready_keys::ReadyKeys;
 use super::remote::RemoteCalls;
 use super::reply::Reply;
@@ -46,21 +46,21 @@ pub(crate) struct Keyspace<'a> {
     state_access: StateAccess<'a>,
     /// The function that runs any command. Scripts and transactions use it, so no handler imports the handler table.
     pub(crate) dispatcher: Handler,
-    /// The call's original command dispatcher, kept while a multi-slot transaction step wraps `dispatcher`.
+    /// The original command dispatcher, kept while a transaction that covers a whole group overrides `dispatcher`.
     pub(crate) base_dispatcher: Handler,
     /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
-    pub(crate) log_origin: LogOrigin,
+    pub(crate) log_origin: GroupLogPosition,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: MemoryBudget,
-    /// The call's memory use outside the tables, the journal and `remote_calls`, in bytes (see `memory`).
-    pub(crate) working_bytes: usize,
-    /// Whether a command of the call stores client data, which bars the call from the memory reserve.
+    /// The call's temporary memory in bytes, excluding keys, undo data and `remote_calls` (see `memory`).
+    pub(crate) working_memory_bytes: usize,
+    /// Whether the call stores user data, and so may not use the memory that is reserved for calls that store none.
     pub(crate) adds_data: bool,
     pub(crate) is_in_script: bool,
     /// Whether the call updates its keys' access statistics, on which eviction is based.
-    pub(crate) touches_keys: bool,
+    pub(crate) updates_access_stats: bool,
     /// The keys that the call's scripts have read, if the client requested that list.
     pub(crate) read_keys: Option<ReadKeys>,
     /// The source code of the scripts that the call refers to, by SHA-1.
@@ -77,11 +77,11 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) handler_events: &'static [EventType],
     /// The owner ID under which the call's chunked data is stored; `None` unless client and cluster support chunked
     /// replies.
-    pub(crate) owner_id: Option<Owner>,
+    pub(crate) chunk_owner: Option<Owner>,
     /// The string length limit in bytes: the gateway's `proto-max-bulk-len`, if that is below the default.
-    pub(crate) string_max: usize,
+    pub(crate) string_bytes_max: usize,
     /// A `SET` value that was uploaded in chunks. The next string write stores it instead of its value argument.
-    pub(crate) staged_value: Option<LongString>,
+    pub(crate) uploaded_value: Option<LongString>,
     /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
     pub(crate) may_cross_groups: bool,
     /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
@@ -90,7 +90,7 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) trial_run_state: Option<Box<dyn Any>>,
     /// The slot range to which keyspace-wide commands are restricted during a transaction step.
     pub(crate) slot_range: Option<RangeInclusive<Slot>>,
-    /// The length of the header that a transaction step writes before the call's reply.
+    /// The length of the header for the transaction's coordinator that precedes the client's reply.
     pub(crate) reply_header_len: usize,
     pub(crate) key_usage: KeyUsage,
     /// Whether a popped element could not be pushed back because its key is locked.
@@ -114,7 +114,7 @@ enum StateAccess<'a> {
 
 /// A command's group and its position in that group's log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LogOrigin {
+pub(crate) struct GroupLogPosition {
     pub(crate) group: GroupId,
     /// The command's position in the group's log. For a read, the last applied entry.
     pub(crate) log_position: Position,
@@ -129,7 +129,7 @@ pub(crate) struct DatabaseKey<'a> {
 /// A call's log position, limits and memory budget.
 #[derive(Clone, Copy)]
 pub(crate) struct CallContext<'a> {
-    pub(crate) log_origin: LogOrigin,
+    pub(crate) log_origin: GroupLogPosition,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: MemoryBudget,
 }
@@ -139,11 +139,11 @@ impl<'a> Keyspace<'a> {
         state: &'a State,
         dispatcher: Handler,
         slot: Slot,
-        log_origin: LogOrigin,
+        log_origin: GroupLogPosition,
         limits: &'a Limits,
     ) -> Self {
-        let bounds = CallContext { log_origin, limits, budget: state.read_budget };
-        Self::with_access(StateAccess::Read(state), dispatcher, slot, bounds)
+        let bounds = CallContext { log_origin, limits, budget: state.read_memory_budget };
+        Self::from_state_access(StateAccess::Read(state), dispatcher, slot, bounds)
     }
 
     /// Returns the call's log position, limits and memory budget, for running part of the call on copied keys.
@@ -157,10 +157,10 @@ impl<'a> Keyspace<'a> {
         slot: Slot,
         bounds: CallContext<'a>,
     ) -> Self {
-        Self::with_access(StateAccess::Write(state), dispatcher, slot, bounds)
+        Self::from_state_access(StateAccess::Write(state), dispatcher, slot, bounds)
     }
 
-    const fn with_access(
+    const fn from_state_access(
         state_access: StateAccess<'a>,
         dispatcher: Handler,
         slot: Slot,
@@ -175,10 +175,10 @@ impl<'a> Keyspace<'a> {
             log_origin,
             limits,
             budget,
-            working_bytes: 0,
+            working_memory_bytes: 0,
             adds_data: false,
             is_in_script: false,
-            touches_keys: true,
+            updates_access_stats: true,
             read_keys: None,
             script_sources: BTreeMap::new(),
             wait_attempt: WaitAttempt::NoWait,
@@ -186,15 +186,15 @@ impl<'a> Keyspace<'a> {
             unblocks_in_ms: None,
             ready_keys: ReadyKeys::new(),
             handler_events: &[],
-            owner_id: None,
-            string_max: usize::MAX,
-            staged_value: None,
+            chunk_owner: None,
+            string_bytes_max: usize::MAX,
+            uploaded_value: None,
             may_cross_groups: false,
             remote_calls: None,
             trial_run_state: None,
             slot_range: None,
             reply_header_len: 0,
-            key_usage: KeyUsage::new(LockRole::Command),
+            key_usage: KeyUsage::new(LockBehavior::Command),
             has_lock_conflict: false,
             has_used_other_slots: Cell::new(false),
             random_draw_count: Cell::new(0),
@@ -225,7 +225,8 @@ impl<'a> Keyspace<'a> {
         self.rules().knows_commands_of(command.version)
     }
 
-    /// Splits a call into its scope prefix and its command. Before cluster version 3, the prefix is an unknown command.
+    /// Splits off the prefix that selects a command's database and permitted slots. Before cluster version 3, the
+    /// prefix counts as an unknown command.
     #[inline]
     pub(crate) fn split_scope_prefix<'c, 'd>(
         &self,
@@ -234,7 +235,7 @@ impl<'a> Keyspace<'a> {
         if self.rules().has_databases() { self.scope.enter(args) } else { (self.scope, args) }
     }
 
-    /// Refuses a key that is too long, or is out of the call's scope.
+    /// Rejects a key that is too long, or that is in a slot which the command may not use.
     pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
         self.check_key_length(key)?;
         match Slot::of_key(key) {
@@ -246,29 +247,30 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     pub(crate) fn check_key_length(&self, key: &[u8]) -> Outcome {
-        let (length, key_max) = (key.len(), self.tables().context().key_max());
+        let (length, key_max) = (key.len(), self.tables().context().key_len_max());
         if length > key_max {
-            return Err(over_limit(format!("ERR the key has {length} bytes: {key_max} at most")));
+            return Err(limit_error(format!("ERR the key has {length} bytes: {key_max} at most")));
         }
         Ok(())
     }
 
     pub(crate) fn check_slot_served(&self, slot: Slot) -> Outcome {
         if slot != self.slot && !self.has_used_other_slots.replace(true) {
-            self.state().multi_slot_calls.update(|calls| calls + 1);
+            self.state().multi_slot_call_count.update(|calls| calls + 1);
         }
         match self.tables() {
             _ if self.slot_range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
                 Err(Failure::SlotNotServed)
             }
-            // A pipeline's lock guarantees ordering only on the slots that its commands declare.
+            // A command that runs under its pipeline's lock may not use other slots: the lock orders only the declared
+            // ones.
             tables
                 if self.may_cross_groups
                     && tables.accessible_locked_slot().is_some_and(|own| own != slot) =>
             {
                 Err(Failure::Locked)
             }
-            tables if tables.serves(slot) => Ok(()),
+            tables if tables.serves_slot(slot) => Ok(()),
             tables if tables.owns(slot) && is_planted(PlantedBug::HeldNeighbourUsed) => Ok(()),
             tables if tables.owns(slot) => Err(self.conflict(Conflict::with_locked_slot(slot))),
             _ => Err(Failure::SlotNotServed),
@@ -278,13 +280,16 @@ impl<'a> Keyspace<'a> {
     /// Records a lock conflict and returns the failure. The call waits for its first conflict only.
     #[cold]
     pub(crate) fn conflict(&self, conflict: Conflict) -> Failure {
-        self.key_usage.conflict.update(|first| first.or(Some(conflict)));
+        self.key_usage.lock_conflict.update(|first| first.or(Some(conflict)));
         Failure::Locked
     }
 
     /// Returns whether the call has a lock conflict for which it can join the lock queue.
     pub(crate) fn may_queue_for_lock(&self) -> bool {
-        self.key_usage.conflict.get().is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
+        self.key_usage
+            .lock_conflict
+            .get()
+            .is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
 
     /// Makes the slot of `key` the current slot.
@@ -296,10 +301,10 @@ impl<'a> Keyspace<'a> {
     /// Exempts the internal record that was just stored from the memory limit.
     pub(crate) fn exempt_record_from_limit(&mut self) {
         let tables = self.tables().memory();
-        self.budget.exempt_growth(tables);
+        self.budget.exempt_growth_from_limit(tables);
     }
 
-    /// Rolls the call back to `savepoint` and resets its work meter.
+    /// Undoes the call's changes since `savepoint`, and restarts its instruction count.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.state_mut().roll_back(savepoint);
         self.ready_keys = ReadyKeys::new();
@@ -307,13 +312,13 @@ impl<'a> Keyspace<'a> {
         self.start_work_meter();
     }
 
-    /// Starts the meter: work from now on counts towards the limits of this call.
+    /// Starts counting instructions against the limits of this command, transaction or script.
     #[inline]
     pub(crate) fn start_work_meter(&self) {
-        work::start_meter(self.work_max(), work::policy_for(self.rules()));
+        work::start_meter(self.work_max(), work::meter_policy(self.rules()));
     }
 
-    /// The rules of the cluster version under which the call runs.
+    /// Returns the behaviours that the current cluster version enables.
     #[inline]
     pub(crate) fn rules(&self) -> Rules {
         self.tables().context().rules
@@ -321,14 +326,22 @@ impl<'a> Keyspace<'a> {
 
     /// Refuses a string or an element of `length` bytes, if that is too long.
     #[inline]
-    pub(crate) fn check_length(&self, length: usize) -> Outcome {
-        if length > self.tables().context().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
+    pub(crate) fn check_value_length(&self, length: usize) -> Outcome {
+        if length > self.tables().context().value_len_max() {
+            Err(Failure::TooLarge)
+        } else {
+            Ok(())
+        }
     }
 
     /// Refuses to extend a string to `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_extended_length(&self, length: usize) -> Outcome {
-        if length > self.string_max { Err(Failure::TooLarge) } else { self.check_length(length) }
+        if length > self.string_bytes_max {
+            Err(Failure::TooLarge)
+        } else {
+            self.check_value_length(length)
+        }
     }
 
     /// Returns the slot of `key`, which must already have been validated.
@@ -374,8 +387,8 @@ impl<'a> Keyspace<'a> {
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
         let mut seed = self.tables().now_ms(self.slot);
         if self.seeds_rng_per_slot() {
-            // Hash the time, or it would cancel out against the log index. Add the slot, as two groups may share time
-            // and index.
+            // Hash the time into the seed, or it would cancel out against the log index. Include the slot, because two
+            // groups may have the same time and index.
             seed = content_hash::of_words(0, &[seed, self.slot.number().into()]);
         }
         usize::try_from(content_hash::of_words(seed, &words) % end as u64).expect("below `end`")
@@ -398,13 +411,13 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns the offset from the slot's log time to wall-clock time, in milliseconds.
-    pub(crate) fn wall_offset(&self) -> i64 {
+    pub(crate) fn wall_offset_ms(&self) -> i64 {
         self.tables().wall_offset_ms(self.slot)
     }
 
     /// Returns the wall-clock time in Unix milliseconds. Unlike slot time, it is comparable across slots and backups.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.now_ms().saturating_add_signed(self.wall_offset())
+        self.now_ms().saturating_add_signed(self.wall_offset_ms())
     }
 
     /// Returns the slot's time in Unix milliseconds, as the signed integer that Redis uses for expiries.
@@ -436,7 +449,7 @@ impl<'a> Keyspace<'a> {
             self.protect_from_eviction(key, entry);
         }
         let lookups = &self.state().lookups;
-        lookups.set(lookups.get().with_lookup(entry.is_some()));
+        lookups.set(lookups.get().with_hit_or_miss(entry.is_some()));
         entry
     }
 
@@ -459,7 +472,7 @@ impl<'a> Keyspace<'a> {
         self.entry_as_collection(key, self.look_up(key), kind, None)
     }
 
-    /// Like [`Self::look_up_collection`], for a command that uses only the elements of these names.
+    /// Like [`Self::look_up_collection`], for a command that uses only the fields or members in `names`.
     pub(crate) fn look_up_elements(
         &self,
         key: &[u8],
@@ -503,7 +516,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Modifies a key's collection, creating the key if needed and removing it if the collection ends up empty.
-    pub(crate) fn modify<T>(
+    pub(crate) fn modify_collection<T>(
         &mut self,
         key: &[u8],
         kind: Kind,
@@ -564,14 +577,14 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a key to a string that expires at `expiry`, or never if that is 0.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        match self.staged_value.take() {
+        match self.uploaded_value.take() {
             Some(string) => self.put_long_string(key, string, expiry),
             None => self.key_cursor(key).put_with_expiry(value, expiry),
         }
     }
 
     pub(crate) fn put_keeping_ttl(&mut self, key: &[u8], value: &[u8]) {
-        match self.staged_value.take() {
+        match self.uploaded_value.take() {
             Some(string) => self.put_long_string(key, string, self.expiry(key)),
             None => self.key_cursor(key).put_keep_ttl(value),
         }
@@ -650,7 +663,7 @@ impl<'a> Keyspace<'a> {
         self.tables_mut().remove_watch_mark(slot, hash);
     }
 
-    /// Returns whether `WATCH` marks for missing keys are enabled.
+    /// Returns whether the cluster version stores a marker record when a client `WATCH`es a missing key.
     pub(crate) fn has_watch_marks(&self) -> bool {
         self.tables().context().has_watch_marks()
     }
@@ -671,13 +684,14 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Returns whether exceeding a limit rolls back the whole call. In older cluster versions only one command fails.
-    pub(crate) fn is_undoable(&self) -> bool {
+    /// Returns whether exceeding a limit rolls back a whole script or transaction. In older cluster versions only the
+    /// offending command fails.
+    pub(crate) fn rolls_back_on_limit(&self) -> bool {
         self.rules().undoes_calls()
     }
 
     pub(crate) const fn reply_bytes_max(&self) -> usize {
-        if self.owner_id.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
+        if self.chunk_owner.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
     }
 
     pub(crate) fn work_max(&self) -> u64 {

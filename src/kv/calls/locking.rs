@@ -6,18 +6,18 @@ use sunstar_store::table::{Location, Name};
 
 use super::arguments::Args;
 use super::failure::{Failure, Outcome};
-use super::key_usage::{KeyUsage, LockRole};
+use super::key_usage::{KeyUsage, LockBehavior};
 use super::keyspace::Keyspace;
-use crate::locks::conflicts::{Conflict, LockRequester, lock_for};
+use crate::locks::conflicts::{Conflict, LockRequester, required_lock};
 use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 
 impl Keyspace<'_> {
     #[inline]
     fn checks_locks(&self) -> bool {
-        match self.key_usage.role {
-            LockRole::Command => self.tables().has_locks(),
-            role => role == LockRole::Transaction,
+        match self.key_usage.lock_behavior {
+            LockBehavior::Command => self.tables().has_locks(),
+            role => role == LockBehavior::Transaction,
         }
     }
 
@@ -62,31 +62,32 @@ impl Keyspace<'_> {
         }
         let (at, name) =
             (Location { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
-        if self.key_usage.role == LockRole::Transaction
+        if self.key_usage.lock_behavior == LockBehavior::Transaction
             && let Some(entry) = tables.entry_if_may_expire(slot, name)
         {
             let to_unix_ms =
                 |deadline: u64| deadline.saturating_add_signed(tables.wall_offset_ms(slot));
             let [passed, upcoming] =
-                tables.deadlines_around(slot, entry).map(|it| it.map(to_unix_ms));
-            self.key_usage.expiries.update(|(last, next)| {
+                tables.last_and_next_expiry(slot, entry).map(|it| it.map(to_unix_ms));
+            self.key_usage.nearest_expiries.update(|(last, next)| {
                 (last.max(passed.unwrap_or(0)), next.min(upcoming.unwrap_or(u64::MAX)))
             });
         }
-        self.check_lock(lock_for(tables, at, name, mode))
+        self.check_lock(required_lock(tables, at, name, mode))
     }
 
     /// Records that a TTL in a reply stays accurate for `millis` more. A transaction that locks its keys later than
     /// that reruns with a newer timestamp, which otherwise could predate the moment when the TTL was set.
     pub(crate) fn record_ttl_validity(&self, millis: i64) {
-        if self.key_usage.role == LockRole::Transaction && self.rules().dates_remaining_lifetimes()
+        if self.key_usage.lock_behavior == LockBehavior::Transaction
+            && self.rules().dates_remaining_lifetimes()
         {
             let end = self.unix_ms().saturating_add_signed(millis + 1);
-            self.key_usage.expiries.update(|(last, next)| (last, next.min(end)));
+            self.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
         }
     }
 
-    /// Fails if any key that this lock would cover is locked.
+    /// Records that the call uses the keys covered by `key`, and fails if a conflicting lock is held on any of them.
     pub(crate) fn check_lock(&self, key: KeyLock) -> Outcome {
         if !self.checks_locks() {
             return Ok(());
@@ -109,7 +110,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Fails unless every key of the database is in scope, and may be read.
+    /// Fails unless this group has all slots, the command may use them all, and no lock prevents reading them.
     pub(crate) fn check_all_slots_readable(&self) -> Outcome {
         let (tables, key) = (self.tables(), KeyLock::of_all_slots(LockMode::Shared));
         if !(self.scope.is_across && tables.owns_all_slots()) || self.remote_calls.is_some() {
@@ -117,7 +118,7 @@ impl Keyspace<'_> {
         }
         match tables.has_locked_slots() {
             _ if is_planted(PlantedBug::KeyspaceIgnoresHolds) => Ok(()),
-            true => Err(self.conflict(Conflict { key, owner: 0, holder_since: 0 })),
+            true => Err(self.conflict(Conflict { key, owner: 0, holder_start_time: 0 })),
             false => self.check_lock(key),
         }
     }
@@ -135,22 +136,22 @@ impl Keyspace<'_> {
 
     /// Aborts a multi-slot transaction step, so the transaction falls back to one step per slot. Scripts cannot catch this.
     #[cold]
-    pub(crate) fn abort_step(&mut self) -> Failure {
-        self.key_usage.group_step.iter_mut().for_each(|it| it.needs_per_slot_steps = true);
+    pub(crate) fn abort_group_txn_step(&mut self) -> Failure {
+        self.key_usage.group_txn_step.iter_mut().for_each(|it| it.needs_per_slot_steps = true);
         Failure::Locked
     }
 
     /// Encodes the locks that the client must wait for after a conflict; empty if it can only retry.
     #[cold]
-    pub(crate) fn encode_wanted_locks(&self) -> Vec<u8> {
-        let Some(conflict) = self.key_usage.conflict.get() else { return Vec::new() };
+    pub(crate) fn encode_locks_to_await(&self) -> Vec<u8> {
+        let Some(conflict) = self.key_usage.lock_conflict.get() else { return Vec::new() };
         let mut keys = self.key_usage.keys.take();
         // A blocked client waits for one specific lock. Waiting for all locks on its keys would include its own
         // reservation.
         if self.key_usage.lock_requester.priority.is_some() {
             keys.clear();
         }
-        let awaits_one = keys.is_empty() || self.key_usage.may_get_reservation;
+        let awaits_one = keys.is_empty() || self.key_usage.is_blocked_client;
         let awaited_owner = if awaits_one { conflict.owner } else { 0 };
         keys.push(conflict.key);
         WantedLocks { awaited_owner, keys }.into_bytes(self.tables())

@@ -19,7 +19,7 @@ use super::reply::{Reply, ReplyLimit};
 use super::work;
 use crate::state::State;
 
-/// The working memory that is never counted, so ordinary calls run however full the node is.
+/// The temporary memory that a command may use without being charged, so ordinary commands run on a full node.
 const UNCOUNTED_WORKING_BYTES: usize = CALL_REPLY_MAX;
 
 impl Keyspace<'_> {
@@ -35,7 +35,7 @@ impl Keyspace<'_> {
             return 0;
         }
         let remote = self.remote_calls.as_ref().map_or(0, |remote| remote.memory_bytes());
-        (self.working_bytes + remote).saturating_sub(UNCOUNTED_WORKING_BYTES)
+        (self.working_memory_bytes + remote).saturating_sub(UNCOUNTED_WORKING_BYTES)
     }
 
     /// The bytes that the group's tables and the call use together.
@@ -44,15 +44,15 @@ impl Keyspace<'_> {
         self.tables().memory() + self.tables().journal_bytes() + self.working_memory() as u64
     }
 
-    /// Runs `work` while the call has `bytes` more of working memory.
+    /// Runs `work` with `bytes` of temporary memory counted against the call's memory budget.
     pub(crate) fn with_working_memory<T>(
         &mut self,
         bytes: usize,
         work: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        self.working_bytes += bytes;
+        self.working_memory_bytes += bytes;
         let result = work(self);
-        self.working_bytes -= bytes;
+        self.working_memory_bytes -= bytes;
         result
     }
 
@@ -72,11 +72,11 @@ impl Keyspace<'_> {
     /// Fails if the data that the call has added so far exceeds `maxmemory`.
     #[inline]
     pub(crate) fn check_maxmemory(&self) -> Outcome {
-        if self.adds_data { Ok(self.budget.check_data(self.tables())?) } else { Ok(()) }
+        if self.adds_data { Ok(self.budget.check_maxmemory(self.tables())?) } else { Ok(()) }
     }
 
-    /// Checks the trial writes of transaction `nonce` against `maxmemory`, before they are rolled back and stored as
-    /// prepared. `before`: the size of all data before the writes.
+    /// Checks `maxmemory` after transaction `nonce` has tentatively run its writes, before they are rolled back and
+    /// stored as prepared. `before`: the size of all data before the writes.
     pub(crate) fn check_prepare_maxmemory(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
         let State { tables, pending_removals, .. } = self.state_mut();
@@ -103,7 +103,7 @@ impl Keyspace<'_> {
     /// full node.
     pub(crate) fn affordable_reply_bytes(&self) -> usize {
         // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
-        let headroom = self.budget.final_attempt_headroom(self.tables().memory());
+        let headroom = self.budget.free_bytes_if_last_attempt(self.tables().memory());
         headroom.map_or(usize::MAX, |bytes| to_usize(bytes / 4))
     }
 
@@ -144,16 +144,17 @@ impl Keyspace<'_> {
     }
 
     fn client_reply_limit(&self) -> ReplyLimit {
-        let (may_be_long, free_bytes) = (self.owner_id.is_some(), self.free_bytes());
+        let (may_be_long, free_bytes) = (self.chunk_owner.is_some(), self.free_bytes());
         if self.is_in_log_entry() {
             return self.reply_limit(may_be_long, free_bytes.max(to_usize(self.tables().memory())));
         }
-        // A reply may use this group's share of the read memory; unpacked streams may add empty groups' shares.
+        // A read's reply may use this group's share of the node's memory for replies. If it unpacks stream entries, it
+        // may also use the shares of empty groups.
         let share = to_usize(self.state().read_reply_bytes_max);
         let bound = self.reply_limit(may_be_long, share);
         let part = || free_bytes / self.state().reads_sharing_budget;
         if may_be_long {
-            bound.with_ceiling(part().max(share), self.budget.exhausted_error())
+            bound.growable_up_to(part().max(share), self.budget.out_of_memory_error())
         } else {
             bound
         }
@@ -172,10 +173,10 @@ impl Keyspace<'_> {
             return bound;
         }
         let (free_bytes, oom) =
-            (free_bytes.max(UNCOUNTED_WORKING_BYTES), self.budget.exhausted_error());
+            (free_bytes.max(UNCOUNTED_WORKING_BYTES), self.budget.out_of_memory_error());
         let bound = bound.capped_at(free_bytes, oom);
         if may_be_long && self.unpacking_raises_limits() {
-            bound.with_ceiling(free_bytes, oom)
+            bound.growable_up_to(free_bytes, oom)
         } else {
             bound
         }

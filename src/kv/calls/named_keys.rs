@@ -21,7 +21,7 @@ pub fn lock_for_key(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
 }
 
 /// Adds the declared keys of a command or transaction to `locks`. Returns whether the call can use no other keys.
-pub fn named_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
+pub fn collect_declared_locks(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
     let [b"EXEC", rest @ ..] = unscoped(&args) else {
         return collect_command_locks(&args, locks);
@@ -61,7 +61,7 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
     let Some(depth_left) = depth_left.checked_sub(1) else { return };
     let all = unscoped(args);
     let calls = match (Envelope::read(all), all) {
-        (Some(Envelope::SharedCalls(calls)), _) => calls,
+        (Some(Envelope::MultiClientCalls(calls)), _) => calls,
         (Some(envelope), _) => {
             return visit_nested(envelope.wrapped_call().unwrap_or_default(), depth_left, visit);
         }

@@ -15,19 +15,20 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 use sunstar_txn::{Keepers, SlotRanges};
 
-use super::failure::{Failure, over_limit, static_limit};
-use super::legacy::ReplyHints;
+use super::failure::{Failure, limit_error, static_limit};
+use super::legacy::ReplyPredictions;
 
 /// The first byte of a prepared reply whose request exceeded a limit. The error message follows.
 pub(crate) const LIMIT_ERROR_TAG: u8 = 0;
 
-/// A script may get this many guessed replies, plus two per real reply. The limit ends loops that poll for a change.
-const BASE_GUESS_LIMIT: usize = 256;
+/// A script that awaits other slots may continue with this many guessed replies, plus two per real reply. The limit
+/// ends loops that poll for a change.
+const BASE_GUESSED_REPLIES_MAX: usize = 256;
 
-/// The number of a slot's stale prepared replies that are searched when guessing a reply.
-const REPLY_SEARCH_WINDOW: usize = 32;
+/// How many of a slot's replies from an earlier prepare are searched when guessing the reply to a request.
+const GUESS_SEARCH_WINDOW: usize = 32;
 
-/// The number of in-memory copies of a request, and of a prepared reply, before the primary slot's answer is stored.
+/// How many copies of a request to another slot, and of its reply, the primary slot holds. Used to estimate memory.
 const REQUEST_MEMORY_FACTOR: usize = 3;
 const REPLY_MEMORY_FACTOR: usize = 2;
 
@@ -36,49 +37,50 @@ const REPLY_MEMORY_FACTOR: usize = 2;
 #[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct RemoteCalls {
     prepared_replies: Vec<u8>,
-    by_slot: BTreeMap<Slot, SlotCalls>,
+    by_slot: BTreeMap<Slot, SlotRequests>,
     /// The total size in bytes of the requests to other slots, including one that is about to be made.
     pub(crate) request_bytes: usize,
-    answered_count: usize,
+    known_reply_count: usize,
     guessed_reply_count: usize,
     /// The slot ranges, if the transaction locks ranges instead of single slots. A range is identified by its first slot.
     pub(crate) slot_ranges: Option<SlotRanges>,
-    /// The slots that store each group's prepare record and receive its requests, if the transaction prepares per group.
-    pub(crate) record_slots: Option<Keepers>,
-    /// Whether the call runs without any keys, only to discover its requests.
+    /// For each group, the slot that receives the transaction's requests and stores its prepare record. `None` if each
+    /// slot is prepared separately.
+    pub(crate) prepare_record_slots: Option<Keepers>,
+    /// Whether the command runs on an empty keyspace, only to discover which requests it sends to which slots.
     pub(crate) is_dry_run: bool,
-    /// Whether the call contains a keyspace-wide command but was given no slot ranges.
+    /// Whether a keyspace-wide command such as `SCAN` needs the groups' slot ranges, which the transaction lacks.
     pub(crate) needs_slot_ranges: bool,
     /// Whether the call should go straight to its primary slot, because predicting its requests saves no round trip.
     pub(crate) needs_primary_slot: bool,
     pub(crate) has_read_clock: bool,
     /// Earlier replies, used to guess a script's missing replies. Only cluster version 4 runs scripts in the primary slot.
-    pub(crate) reply_hints: ReplyHints,
+    pub(crate) reply_predictions: ReplyPredictions,
 }
 
 #[derive(Default)]
-struct SlotCalls {
+struct SlotRequests {
     /// The requests to the slot, each encoded as a length-prefixed argument.
     requests: Vec<u8>,
-    /// The byte range of the slot's prepared replies that have not been consumed.
+    /// The byte range in `prepared_replies` of this slot's replies that the running command has not consumed yet.
     unread_replies: std::ops::Range<usize>,
     has_guessed_reply: bool,
     /// The number of requests that the call had made before its first request to this slot.
     first_request_index: usize,
 }
 
-impl SlotCalls {
+impl SlotRequests {
     fn differs_from_prepared(&self) -> bool {
         self.has_guessed_reply || !self.unread_replies.is_empty()
     }
 }
 
-pub(crate) fn digest_of(request: &[u8]) -> u64 {
+pub(crate) fn request_digest(request: &[u8]) -> u64 {
     content_hash::of_bytes(0, request)
 }
 
 impl RemoteCalls {
-    /// Creates the initial state from `replies`: each slot's prepared replies, as a length-prefixed argument.
+    /// Creates the state from `replies`: one length-prefixed argument per slot, with the replies from its prepare.
     pub(crate) fn new(replies: &[u8]) -> Option<Self> {
         let mut remote = Self { prepared_replies: replies.to_vec(), ..Self::default() };
         let mut end = 0;
@@ -86,8 +88,10 @@ impl RemoteCalls {
         {
             end += size_of::<u32>() + slot_replies.len();
             let slot = take_slot(&mut slot_replies)?;
-            let calls =
-                SlotCalls { unread_replies: end - slot_replies.len()..end, ..SlotCalls::default() };
+            let calls = SlotRequests {
+                unread_replies: end - slot_replies.len()..end,
+                ..SlotRequests::default()
+            };
             remote.by_slot.insert(slot, calls);
         }
         Some(remote)
@@ -98,55 +102,58 @@ impl RemoteCalls {
             + REPLY_MEMORY_FACTOR * self.prepared_replies.len()
     }
 
-    /// Records a request and returns its prepared reply, which may be an error; `None` if the reply must be guessed.
+    /// Records a request to another slot, and returns the reply or error that the slot gave when it prepared the
+    /// request. Returns `None` if there is none yet, so that the reply must be guessed.
     pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
         let calls = self.by_slot.entry(slot).or_default();
         if calls.requests.is_empty() {
-            calls.first_request_index = self.answered_count + self.guessed_reply_count;
+            calls.first_request_index = self.known_reply_count + self.guessed_reply_count;
         }
         push_argument(&mut calls.requests, request);
         let mut rest = &self.prepared_replies[calls.unread_replies.clone()];
-        let is_same = !calls.has_guessed_reply && take_word(&mut rest) == Some(digest_of(request));
+        let is_same =
+            !calls.has_guessed_reply && take_word(&mut rest) == Some(request_digest(request));
         let Some(reply) = take_argument(&mut rest).filter(|_| is_same) else {
             calls.has_guessed_reply = true;
             self.guessed_reply_count += 1;
             return Ok(None);
         };
         calls.unread_replies.start = calls.unread_replies.end - rest.len();
-        self.answered_count += 1;
+        self.known_reply_count += 1;
         match reply {
             [LIMIT_ERROR_TAG, text @ ..] => {
-                Err(over_limit(String::from_utf8_lossy(text).into_owned()))
+                Err(limit_error(String::from_utf8_lossy(text).into_owned()))
             }
             reply => Ok(Some(reply)),
         }
     }
 
-    /// Guesses a reply by searching the slot's remaining prepared replies for an identical request. Different requests
-    /// preceded it this time, but they rarely affect its reply.
+    /// Guesses the reply to a request from an identical one that the slot prepared in an earlier attempt. The requests
+    /// before it differ this time, but they rarely affect its reply.
     pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
         let calls = self.by_slot.get_mut(&slot)?;
         let mut rest = &self.prepared_replies[calls.unread_replies.clone()];
         let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
-        let (_, reply) = replies.take(REPLY_SEARCH_WINDOW).find(|&(own, _)| own == digest)?;
+        let (_, reply) = replies.take(GUESS_SEARCH_WINDOW).find(|&(own, _)| own == digest)?;
         calls.unread_replies.start = calls.unread_replies.end - rest.len();
         (!matches!(reply, [] | [LIMIT_ERROR_TAG | b'-', ..])).then(|| reply.to_vec())
     }
 
-    pub(crate) const fn check_guess_limit(&self) -> Result<(), Failure> {
-        if self.guessed_reply_count > BASE_GUESS_LIMIT + 2 * self.answered_count {
+    pub(crate) const fn check_guessed_reply_limit(&self) -> Result<(), Failure> {
+        if self.guessed_reply_count > BASE_GUESSED_REPLIES_MAX + 2 * self.known_reply_count {
             return Err(static_limit("ERR no client is told this"));
         }
         Ok(())
     }
 
-    pub(crate) const fn has_guessed(&self) -> bool {
+    pub(crate) const fn has_guessed_reply(&self) -> bool {
         self.guessed_reply_count > 0
     }
 
-    /// Returns the call's requests for each slot that has prepared different ones, or for every slot if `wants_all`.
+    /// Returns the requests that slots must still prepare, because they differ from those already prepared. With
+    /// `wants_all`, returns the requests of every slot.
     pub(crate) fn requests_to_prepare(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
         let slots =
             self.requested_slots().filter(|(_, it)| wants_all || it.differs_from_prepared());
@@ -160,13 +167,13 @@ impl RemoteCalls {
     }
 
     /// Returns the slots that the call has sent requests to, including all slots that their prepare records cover.
-    pub(crate) fn slots(&self) -> Vec<Slot> {
+    pub(crate) fn participant_slots(&self) -> Vec<Slot> {
         let requested: Vec<_> = self.requested_slots().map(|(slot, _)| slot).collect();
-        let Some(record_slots) = &self.record_slots else { return requested };
+        let Some(record_slots) = &self.prepare_record_slots else { return requested };
         record_slots.represented_slots(|it| requested.binary_search(&it).is_ok())
     }
 
-    fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotCalls)> {
+    fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotRequests)> {
         self.by_slot.iter().filter(|(_, it)| !it.requests.is_empty()).map(|(&slot, it)| (slot, it))
     }
 }

@@ -9,20 +9,21 @@ use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 
-use super::failure::{Failure, over_limit, static_limit};
+use super::failure::{Failure, limit_error, static_limit};
 use super::float;
 use crate::api::memory_budget::OutOfMemory;
 use crate::state::reply_parts::ReplyParts;
 
 /// The size limit of a multi-element reply that must fit one frame. It leaves space for a transaction's later replies.
-const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
+const MULTI_BULK_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
 const REPLY_TOO_LONG: Failure = static_limit(
     "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
 );
 
-/// A long reply may copy `COPY_LIMIT_STATE_FACTOR` times its group's state, which covers any key, plus `COPY_LIMIT_BASE_BYTES` and the bytes
-/// unpacked from streams. So only a call that repeats the same data can reach the limit.
+/// A long reply may copy up to `COPY_LIMIT_STATE_FACTOR` times its group's size, enough for any key, plus
+/// `COPY_LIMIT_BASE_BYTES` and the bytes of decoded stream entries. So only a call that repeats data can reach the
+/// limit.
 const COPY_LIMIT_STATE_FACTOR: u64 = 4;
 const COPY_LIMIT_BASE_BYTES: u64 = 64 << 20;
 
@@ -38,7 +39,7 @@ const ZERO_COPY_BYTES_MIN: usize = 64 << 10;
 /// A builder for a RESP reply. An array or map is written as a header followed by its values.
 pub(crate) struct Reply {
     /// The filled buffers of a reply that is too long for a single buffer.
-    parts: ReplyParts,
+    filled_buffers: ReplyParts,
     /// The buffer that is being written, which follows the filled buffers.
     tail: Vec<u8>,
     /// Whether the reply goes to the client and may be split into parts. Other replies stay in a single buffer.
@@ -50,7 +51,7 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyLimit {
     bytes: usize,
-    /// The maximum to which `bytes` grows as the call unpacks stream entries. At least `bytes`.
+    /// The cap on the reply size limit `bytes`, which grows as the call unpacks stream entries. At least `bytes`.
     ceiling_bytes: usize,
     /// The call's available memory in bytes, and the out-of-memory error to return if the reply exceeds it.
     memory_cap: Option<(usize, OutOfMemory)>,
@@ -60,10 +61,10 @@ impl ReplyLimit {
     pub(crate) const NONE: Self =
         Self { bytes: usize::MAX, ceiling_bytes: usize::MAX, memory_cap: None };
 
-    /// Returns the default limit: proportional to `state_bytes` if given, otherwise one frame.
+    /// Returns the default reply size limit: proportional to the group's `state_bytes` if given, otherwise one frame.
     #[inline]
     pub(crate) fn for_state_size(state_bytes: Option<u64>) -> Self {
-        let bytes = state_bytes.map_or(ELEMENTS_BYTES_MAX, |bytes| {
+        let bytes = state_bytes.map_or(MULTI_BULK_BYTES_MAX, |bytes| {
             usize::try_from(COPY_LIMIT_STATE_FACTOR * bytes + COPY_LIMIT_BASE_BYTES)
                 .unwrap_or(usize::MAX)
         });
@@ -82,12 +83,12 @@ impl ReplyLimit {
 
     /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`. A longer reply fails with the given error.
     #[inline]
-    pub(crate) fn with_ceiling(self, ceiling: usize, oom: OutOfMemory) -> Self {
+    pub(crate) fn growable_up_to(self, ceiling: usize, oom: OutOfMemory) -> Self {
         let memory_cap = self.memory_cap.or(Some((ceiling, oom)));
         Self { ceiling_bytes: ceiling.max(self.bytes), memory_cap, ..self }
     }
 
-    /// Returns the current limit, including the bytes that the call has unpacked from streams.
+    /// Returns the current reply size limit, which grows by the extra bytes of the stream entries decoded so far.
     fn current_bytes(self) -> usize {
         self.bytes.saturating_add(meter::unpacked_bytes()).min(self.ceiling_bytes)
     }
@@ -100,11 +101,11 @@ impl Default for Reply {
 }
 
 impl Reply {
-    /// An empty reply in the storage of `buffer`, for a script or another command to read. It stays one buffer.
+    /// Creates an empty reply for a script or another command to read. It reuses `buffer` and is never split.
     #[inline]
     pub(crate) fn new_nested(mut buffer: Vec<u8>, limit: ReplyLimit) -> Self {
         buffer.clear();
-        Self { parts: ReplyParts::default(), tail: buffer, is_for_client: false, limit }
+        Self { filled_buffers: ReplyParts::default(), tail: buffer, is_for_client: false, limit }
     }
 
     /// An empty reply in the storage of `buffer`, for the call's client.
@@ -115,23 +116,23 @@ impl Reply {
 
     #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        if self.parts.len() == 0 { self.tail } else { self.bytes_from(0).into_owned() }
+        if self.filled_buffers.len() == 0 { self.tail } else { self.bytes_from(0).into_owned() }
     }
 
-    pub(crate) fn take_parts(&mut self) -> ReplyParts {
+    pub(crate) fn take_buffers(&mut self) -> ReplyParts {
         self.finish_part();
-        std::mem::take(&mut self.parts)
+        std::mem::take(&mut self.filled_buffers)
     }
 
     #[inline]
     pub(crate) const fn len(&self) -> usize {
-        self.parts.len() + self.tail.len()
+        self.filled_buffers.len() + self.tail.len()
     }
 
     /// Returns the number of bytes that were copied into the reply rather than shared.
     #[inline]
     pub(crate) const fn copied_bytes(&self) -> usize {
-        self.parts.copied_bytes() + self.tail.len()
+        self.filled_buffers.copied_bytes() + self.tail.len()
     }
 
     /// Returns the bytes that may still be copied into the reply.
@@ -140,8 +141,8 @@ impl Reply {
     }
 
     pub(crate) fn truncate(&mut self, length: usize) {
-        self.tail.truncate(length.saturating_sub(self.parts.len()));
-        self.parts.truncate(length);
+        self.tail.truncate(length.saturating_sub(self.filled_buffers.len()));
+        self.filled_buffers.truncate(length);
     }
 
     /// On failure, replaces the output from byte `start` with the error reply. Limit errors are propagated instead.
@@ -151,7 +152,7 @@ impl Reply {
         outcome: Result<(), Failure>,
     ) -> Result<(), Failure> {
         match outcome {
-            Err(failure) if !failure.is_limit() => {
+            Err(failure) if !failure.is_limit_error() => {
                 self.truncate(start);
                 self.error(failure.message());
                 Ok(())
@@ -162,17 +163,17 @@ impl Reply {
 
     /// Replaces the reply's first byte. Does nothing if the reply has already been split into several buffers.
     pub(crate) fn set_first_byte(&mut self, byte: u8) {
-        if self.parts.len() == 0 {
+        if self.filled_buffers.len() == 0 {
             self.tail[0] = byte;
         }
     }
 
     pub(crate) fn bytes_from(&self, length: usize) -> Cow<'_, [u8]> {
-        if let Some(start) = length.checked_sub(self.parts.len()) {
+        if let Some(start) = length.checked_sub(self.filled_buffers.len()) {
             return self.tail[start..].into();
         }
         let blocks: Vec<_> =
-            self.parts.slices(length..usize::MAX).chain([&self.tail[..]]).collect();
+            self.filled_buffers.slices(length..usize::MAX).chain([&self.tail[..]]).collect();
         blocks.concat().into()
     }
 
@@ -187,9 +188,9 @@ impl Reply {
 
     /// Appends another client-facing reply, moving its completed parts.
     pub(crate) fn append(&mut self, other: Self) {
-        if other.parts.len() > 0 {
+        if other.filled_buffers.len() > 0 {
             self.finish_part();
-            self.parts.append(other.parts);
+            self.filled_buffers.append(other.filled_buffers);
         }
         self.push_raw(&other.tail);
     }
@@ -211,7 +212,7 @@ impl Reply {
     }
 
     fn finish_part(&mut self) {
-        self.parts.push(std::mem::take(&mut self.tail));
+        self.filled_buffers.push(std::mem::take(&mut self.tail));
     }
 
     pub(crate) fn simple(&mut self, text: &str) {
@@ -254,16 +255,16 @@ impl Reply {
     pub(crate) fn bulk_range(&mut self, text: StrRef<'_>, range: Range<usize>) {
         match text {
             StrRef::Short(bytes) => self.bulk(&bytes[range]),
-            StrRef::Long(string) => self.long_text(string, range),
+            StrRef::Long(string) => self.bulk_long_string(string, range),
         }
     }
 
-    fn long_text(&mut self, string: &LongString, range: Range<usize>) {
+    fn bulk_long_string(&mut self, string: &LongString, range: Range<usize>) {
         meter::charge(4);
         self.begin_bulk(range.len());
         if self.is_for_client && range.len() >= ZERO_COPY_BYTES_MIN {
             self.finish_part();
-            self.parts.push_shared(string, range);
+            self.filled_buffers.push_shared(string, range);
         } else {
             self.tail.reserve(range.len() + 2);
             for block in string.blocks(range) {
@@ -275,7 +276,7 @@ impl Reply {
     }
 
     #[inline]
-    pub(crate) fn maybe_text(&mut self, text: Option<StrRef<'_>>) {
+    pub(crate) fn string_or_null(&mut self, text: Option<StrRef<'_>>) {
         match text {
             Some(text) => self.bulk_range(text, 0..text.len()),
             None => self.null(),
@@ -306,12 +307,12 @@ impl Reply {
         self.writer().stored_nested_map(pairs);
     }
 
-    pub(crate) fn set(&mut self, members: usize) {
+    pub(crate) fn set_header(&mut self, members: usize) {
         self.writer().set(members);
     }
 
     /// Writes the header of an array of pairs, which becomes one flat array in RESP2.
-    pub(crate) fn pairs(&mut self, pairs: usize) {
+    pub(crate) fn pair_array(&mut self, pairs: usize) {
         self.writer().stored_pairs(pairs);
     }
 
@@ -332,9 +333,9 @@ impl Reply {
         }
     }
 
-    /// Appends a bulk string that is one of any number of elements, and fails if the reply has become too long.
+    /// Appends a bulk string to a reply with an unbounded element count. Fails if the reply exceeds its size limit.
     #[inline]
-    pub(crate) fn element(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn checked_bulk(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.bulk(bytes);
         self.check_size()
     }
@@ -355,8 +356,8 @@ impl Reply {
             bytes if let Some((_, oom)) = self.limit.memory_cap.filter(|it| it.0 <= bytes) => {
                 oom.into()
             }
-            ELEMENTS_BYTES_MAX => REPLY_TOO_LONG,
-            bytes => over_limit(format!(
+            MULTI_BULK_BYTES_MAX => REPLY_TOO_LONG,
+            bytes => limit_error(format!(
                 "ERR the reply would exceed {bytes} bytes, several times all that its group holds: \
                  ask for less at a time"
             )),

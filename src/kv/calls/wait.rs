@@ -5,7 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 
-/// The stage at which a blocking command is being executed.
+/// Which attempt at running a blocking command this is, which determines whether the command may wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitAttempt {
     /// The command must not wait, as in a transaction.
@@ -13,7 +13,7 @@ pub(crate) enum WaitAttempt {
     First,
     Retry,
     /// The command's timeout has passed.
-    Last,
+    TimedOut,
 }
 
 /// The keys, stream positions and deadline that a blocking command waits for.

@@ -8,15 +8,16 @@ use sunstar_meter as meter;
 use sunstar_meter::MeterPolicy;
 use sunstar_store::collection::Collection;
 
-use super::failure::{Failure, over_limit};
+use super::failure::{Failure, limit_error};
 
 /// The limits on the elements, and their total bytes, that one command may copy, sort, combine or remove singly.
 const ELEMENTS_MAX: usize = 4_000_000;
-const COMMAND_BYTES_MAX: usize = 1 << 30;
+const PROCESSED_BYTES_MAX: usize = 1 << 30;
 
-/// The limits on elements and bytes before cluster version 4, when the meter had no limit and these bounded a command's time too.
+/// The most elements and bytes that one command may process before cluster version 4. Those versions have no
+/// instruction limit, so these also bound a command's running time.
 const LEGACY_ELEMENTS_MAX: usize = 500_000;
-const LEGACY_BYTES_MAX: usize = 128 << 20;
+const LEGACY_PROCESSED_BYTES_MAX: usize = 128 << 20;
 
 /// The base cost of a command and of each argument, in metered instructions.
 const COMMAND_BASE_COST: u64 = 30;
@@ -28,25 +29,25 @@ const UNMETERED_PARSE_BYTES: usize = 64;
 /// The factor by which comparing a list element is cheaper than other per-element work.
 pub(crate) const LIST_SEARCH_COST_DIVISOR: usize = 32;
 
-pub(crate) const LEGACY_POLICY: MeterPolicy = MeterPolicy {
+pub(crate) const LEGACY_METER_POLICY: MeterPolicy = MeterPolicy {
     elements_max: LEGACY_ELEMENTS_MAX,
-    bytes_max: LEGACY_BYTES_MAX,
+    bytes_max: LEGACY_PROCESSED_BYTES_MAX,
     counts_newer_costs: false,
 };
-const CURRENT_POLICY: MeterPolicy = MeterPolicy {
+const CURRENT_METER_POLICY: MeterPolicy = MeterPolicy {
     elements_max: ELEMENTS_MAX,
-    bytes_max: COMMAND_BYTES_MAX,
+    bytes_max: PROCESSED_BYTES_MAX,
     counts_newer_costs: true,
 };
 
 #[inline]
-pub(crate) const fn policy_for(rules: Rules) -> &'static MeterPolicy {
+pub(crate) const fn meter_policy(rules: Rules) -> &'static MeterPolicy {
     if rules.meters_all_bytes() {
-        &CURRENT_POLICY
+        &CURRENT_METER_POLICY
     } else if rules.meters_calls() {
-        &MeterPolicy { counts_newer_costs: false, ..CURRENT_POLICY }
+        &MeterPolicy { counts_newer_costs: false, ..CURRENT_METER_POLICY }
     } else {
-        &LEGACY_POLICY
+        &LEGACY_METER_POLICY
     }
 }
 
@@ -60,22 +61,28 @@ pub(crate) fn check_limits(elements: usize) -> Result<(), Failure> {
     if elements > meter::policy().elements_max {
         return Err(size_limit_error());
     }
-    if meter::is_exhausted() { Err(exhausted_error()) } else { Ok(()) }
+    if meter::is_over_limit() { Err(work_limit_error()) } else { Ok(()) }
 }
 
-pub(crate) fn check_bytes(bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_byte_limit(bytes: usize) -> Result<(), Failure> {
     if bytes <= meter::policy().bytes_max { check_limits(0) } else { Err(size_limit_error()) }
 }
 
 /// Checks the work limits for processing `count` elements of the collection's average size.
-pub(crate) fn check_elements(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
+pub(crate) fn check_element_limits(
+    collection: &Collection<'_>,
+    count: usize,
+) -> Result<(), Failure> {
     check_limits(count)?;
-    check_bytes(collection.size() / collection.len().max(1) * count)
+    check_byte_limit(collection.size() / collection.len().max(1) * count)
 }
 
 /// Checks the work limits for removing or keeping a range of `count` elements.
-pub(crate) fn check_trim(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
-    check_elements(collection, count.min(collection.len() - count))
+pub(crate) fn check_trim_work_limits(
+    collection: &Collection<'_>,
+    count: usize,
+) -> Result<(), Failure> {
+    check_element_limits(collection, count.min(collection.len() - count))
 }
 
 /// Charges the work meter a command's base cost, by the number and size of its arguments.
@@ -88,7 +95,7 @@ pub(crate) fn charge_command(args: &[&[u8]]) {
 #[inline]
 pub(crate) fn charge_parsing(text: &[u8]) {
     if text.len() > UNMETERED_PARSE_BYTES {
-        meter::charge_newer_cost(text.len() as u64 / 2);
+        meter::charge_if_version_counts(text.len() as u64 / 2);
     }
 }
 
@@ -96,7 +103,7 @@ pub(crate) fn charge_parsing(text: &[u8]) {
 pub(crate) fn matches_glob(pattern: &[u8], text: &[u8]) -> bool {
     let mut charge = |steps: u64| {
         meter::charge(8 + steps / 2);
-        !meter::is_exhausted()
+        !meter::is_over_limit()
     };
     glob::matches_metered(pattern, text, &mut charge) == Some(true)
 }
@@ -111,8 +118,8 @@ pub(crate) fn sort_by<T>(items: &mut [T], mut order: impl FnMut(&T, &T) -> std::
 }
 
 #[cold]
-pub(crate) fn exhausted_error() -> Failure {
-    over_limit(
+pub(crate) fn work_limit_error() -> Failure {
+    limit_error(
         "ERR too much work for one call: do less in each transaction, script or command".into(),
     )
 }
@@ -120,7 +127,7 @@ pub(crate) fn exhausted_error() -> Failure {
 #[cold]
 fn size_limit_error() -> Failure {
     let MeterPolicy { elements_max: elements, bytes_max: bytes, .. } = meter::policy();
-    over_limit(format!(
+    limit_error(format!(
         "ERR too much work for one command (the limit is {elements} elements or {} MiB): \
          work on smaller ranges or keys",
         bytes >> 20

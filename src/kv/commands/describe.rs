@@ -7,7 +7,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
-use sunstar_txn::guests::JOIN_STEP;
+use sunstar_txn::guests::JOIN_SUBCOMMAND;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -30,13 +30,13 @@ impl Operation<'_> {
             Self::CompareAndSet { .. } => "compare and set",
             Self::Increment { .. } => "INCRBY",
             Self::Compare { .. } => "compare",
-            Self::Call { call, .. } => return describe_each([call].into_iter(), 0),
+            Self::Call { call, .. } => return describe_nested_calls([call].into_iter(), 0),
         };
         format!("{name} \"{}\"", escape_truncated(self.key()))
     }
 }
 
-fn describe_each<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> String {
+fn describe_nested_calls<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> String {
     let texts = calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1));
     join_truncated(texts, ", ")
 }
@@ -53,7 +53,7 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
         }
         [b"EXEC", rest @ ..] => {
             let calls = split_exec_args(rest).unwrap_or_default().1.iter();
-            format!("EXEC: {}", describe_each(calls.copied(), depth))
+            format!("EXEC: {}", describe_nested_calls(calls.copied(), depth))
         }
         [name, ..] => describe_command(all).unwrap_or_else(|| escape_truncated(name)),
     };
@@ -68,26 +68,31 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         _ if let Some(call) = envelope.wrapped_call() => return inner(call),
         Envelope::ScriptSources(_, call)
         | Envelope::ServeWaiters(_, call)
-        | Envelope::BlockingWait { step: b"START", call, .. }
-        | Envelope::BlockingWait { step: JOIN_STEP, call: [_, call @ ..], .. } => {
+        | Envelope::BlockingWait { subcommand: b"START", call, .. }
+        | Envelope::BlockingWait { subcommand: JOIN_SUBCOMMAND, call: [_, call @ ..], .. } => {
             return inner(call);
         }
-        Envelope::BlockingWait { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
-        Envelope::BlockingWait { step, call, .. } => {
-            return format!("BLOCK {}: {}", escape_truncated(step), inner(call));
+        Envelope::BlockingWait { subcommand: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
+        Envelope::BlockingWait { subcommand, call, .. } => {
+            return format!("BLOCK {}: {}", escape_truncated(subcommand), inner(call));
         }
-        Envelope::SharedCalls(calls) => return describe_each(calls.iter().copied(), depth),
-        Envelope::Step(StepCall::Try { call, .. }) => inner(call),
-        Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
-        Envelope::Step(
+        Envelope::MultiClientCalls(calls) => {
+            return describe_nested_calls(calls.iter().copied(), depth);
+        }
+        Envelope::TxnStep(StepCall::Try { call, .. }) => inner(call),
+        Envelope::TxnStep(StepCall::PrepareCommands(_, requests, _)) => describe_all(requests),
+        Envelope::TxnStep(
             StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },
         ) => {
-            let plans =
-                if header.is_grouped { arguments_of(body).unwrap_or_default() } else { vec![body] };
+            let plans = if header.covers_group {
+                arguments_of(body).unwrap_or_default()
+            } else {
+                vec![body]
+            };
             let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
             describe_all(&writes.collect::<Vec<_>>().concat())
         }
-        Envelope::Step(_) => {
+        Envelope::TxnStep(_) => {
             return join_truncated(all.iter().take(2).map(|word| escape_truncated(word)), " ");
         }
         _ => return escape_truncated(all[0]),
@@ -105,7 +110,7 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
     join_truncated(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
 }
 
-/// Describes one command. `None` for the check of a watched key, which changes no key.
+/// Formats a command's name and keys for an operator. `None` for a `WATCH` check, which changes no key.
 fn describe_command(all: &[&[u8]]) -> Option<String> {
     let ([b"INSTALL", _, _, _, _, all @ ..] | [b"VACATE", _, all @ ..] | all) = all;
     let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()))?;

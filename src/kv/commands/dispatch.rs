@@ -39,7 +39,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     space.check_key_locks(args)?;
     if command.has(Flags::ELEMENTS) {
-        args.iter().try_for_each(|argument| space.check_length(argument.len()))?;
+        args.iter().try_for_each(|argument| space.check_value_length(argument.len()))?;
     }
     if space.scope.is_across
         && let Some(key) = args.keys().next()

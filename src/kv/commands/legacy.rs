@@ -1,4 +1,5 @@
-//! Decides which calls a full node accepts in cluster versions 1 to 3, whose log entries carry no memory limit.
+//! Decides which commands a node accepts when out of memory in cluster versions 1 to 3, whose log entries carry no
+//! memory limit.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
@@ -12,13 +13,13 @@ pub fn is_allowed_when_full(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
     let args = unscoped(match Envelope::read(&args) {
         Some(
-            Envelope::Step(StepCall::UnderLock { call, .. })
-            | Envelope::BlockingWait { step: b"START", call, .. },
+            Envelope::TxnStep(StepCall::RunUnderLock { call, .. })
+            | Envelope::BlockingWait { subcommand: b"START", call, .. },
         ) => call,
         _ => &args,
     });
     match args {
-        _ if let Some(Envelope::Step(step)) = Envelope::read(args) => {
+        _ if let Some(Envelope::TxnStep(step)) = Envelope::read(args) => {
             matches!(step, StepCall::UnlockPipeline(_) | StepCall::Malformed(Some(Step::Release)))
         }
         [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,

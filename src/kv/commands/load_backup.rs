@@ -2,9 +2,9 @@
 //!
 //! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
 
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{DB_MAP, DatabaseMap};
-use sunstar_store::transfer::{Change, Piece, format_of};
+use sunstar_store::transfer::{EntryChange, Piece, format_version};
 
 use super::scripts::registry;
 use super::transactions::once;
@@ -30,7 +30,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         rules if !rules.loads_piece_format_6() => Some((2..=5, "2 to 5")),
         _ => None,
     };
-    if let Some((format, (range, formats))) = format_of(args[2]).zip(formats)
+    if let Some((format, (range, formats))) = format_version(args[2]).zip(formats)
         && !range.contains(&format)
     {
         let text = format!("it has format {format}; this version reads formats {formats}");
@@ -39,7 +39,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let chunk =
         Piece::parse(args[2]).map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
     let slot = space.slot;
-    if chunk.header.slot != slot || !chunk.changes().all(is_loadable) {
+    if chunk.header.slot != slot || !chunk.changes().all(is_valid_entry) {
         return Err(static_error(
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
@@ -50,7 +50,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         tables.set_clock_offset(slot, tables.context().wall_offset_ms - date_ahead);
     }
     for change in chunk.changes() {
-        if let Change::Put { name, meta, format: form, value } = change {
+        if let EntryChange::Put { name, meta, format: form, value } = change {
             tables.raw_cursor(slot, name).load_encoded(form, value, meta);
         }
     }
@@ -73,14 +73,14 @@ fn check_version_and_arity(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -
 }
 
 /// Validates a key or internal record from a backup. Commands assume that internal records are well-formed.
-fn is_loadable(change: Change<'_>) -> bool {
-    let Change::Put { name, format, value, .. } = change else { return false };
+fn is_valid_entry(change: EntryChange<'_>) -> bool {
+    let EntryChange::Put { name, format, value, .. } = change else { return false };
     if name == DB_MAP {
-        format == Format::String && DatabaseMap::decode(value).is_some()
-    } else if name.is_record && !registry::is_registry_record(name.key, format) {
-        format == Format::String && !name.is_transient() && once::is_valid_record(value)
+        format == ValueFormat::String && DatabaseMap::decode(value).is_some()
+    } else if name.is_internal && !registry::is_registry_record(name.key, format) {
+        format == ValueFormat::String && !name.is_transient() && once::is_valid_record(value)
     } else {
-        format.only_adds(value)
+        format.only_adds_elements(value)
     }
 }
 

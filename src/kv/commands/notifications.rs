@@ -2,8 +2,8 @@
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::EventRule::{
-    self, Append, ByHandler, ByOptions, Edit, EditOrNoop, Pair, Rename, Replace, Silent, Store,
-    StoreEach, StoreTtl, Transfer,
+    self, ByHandler, ByOptions, Edit, EditOrNoop, Rename, Replace, Silent, StoreEach,
+    StoreOrDelete, StoreWithTtl, StreamAppend, Transfer, TwoEvents,
 };
 use sunstar_commands::Id;
 use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
@@ -21,7 +21,7 @@ pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     }
     // Every replica counts a large message's memory, though only one records it. The event recorder limits small ones.
     if args[2].len() > VALUE_MAX {
-        space.working_bytes += args[2].len();
+        space.working_memory_bytes += args[2].len();
         space.check_working_memory(0)?;
     }
     space.tables_mut().events_mut().add_message(args.id() == Id::CALL_SPUBLISH, args[1], args[2]);
@@ -39,27 +39,31 @@ pub(super) fn run_recording_events(
     if matches!(event, Silent) {
         return run(space);
     }
-    // Only one replica records events, so this must not charge the meter. Streams always use the large encoding.
+    // Only one replica records keyspace events, so this lookup must not add to the instruction count. Streams always
+    // use the large encoding.
     let length = |space: &Keyspace<'_>| {
         let large = space.entry(args[1]).filter(|it| it.large_collection_len().is_some())?;
         Some(large.collection()?.end_of_entries())
     };
     // A missing stream counts as length 1, because the new stream's header will take one element.
-    let before = matches!(event, Append(..)).then(|| length(space).unwrap_or(1));
-    let expiry = matches!(event, StoreTtl(_)).then(|| space.expiry(args[1]));
-    space.tables_mut().events_mut().replace_changes(Some(Vec::new()));
+    let before = matches!(event, StreamAppend(..)).then(|| length(space).unwrap_or(1));
+    let expiry = matches!(event, StoreWithTtl(_)).then(|| space.expiry(args[1]));
+    space.tables_mut().events_mut().replace_key_changes(Some(Vec::new()));
     let outcome = run(space);
-    let mut touches =
-        space.tables_mut().events_mut().replace_changes(None).expect("such commands do not nest");
+    let mut touches = space
+        .tables_mut()
+        .events_mut()
+        .replace_key_changes(None)
+        .expect("such commands do not nest");
     outcome?;
-    if let Append(added, trimmed) = event {
-        event = if length(space) <= before { Pair(added, trimmed) } else { Edit(added) };
+    if let StreamAppend(added, trimmed) = event {
+        event = if length(space) <= before { TwoEvents(added, trimmed) } else { Edit(added) };
     }
-    if let StoreTtl(stored) = event {
+    if let StoreWithTtl(stored) = event {
         event = match space.expiry(args[1]) {
-            same if Some(same) == expiry => Store(stored),
-            0 => Pair(stored, (b'g', "persist")),
-            _ => Pair(stored, (b'g', "expire")),
+            same if Some(same) == expiry => StoreOrDelete(stored),
+            0 => TwoEvents(stored, (b'g', "persist")),
+            _ => TwoEvents(stored, (b'g', "expire")),
         };
     }
     if matches!(event, EditOrNoop(_)) && touches.is_empty() && space.contains(args[1]) {
@@ -98,17 +102,18 @@ fn record_events(
                 }
                 return add(to, touch);
             }
-            Store(_) | StoreEach(_) | Replace(_) | Pair(..) if touch.is_removed => {}
-            Edit(label) | EditOrNoop(label) | Store(label) | StoreEach(label) | Replace(label) => {
+            StoreOrDelete(_) | StoreEach(_) | Replace(_) | TwoEvents(..) if touch.is_removed => {}
+            Edit(label) | EditOrNoop(label) | StoreOrDelete(label) | StoreEach(label)
+            | Replace(label) => {
                 add(label, touch);
             }
-            Pair(first, second) => {
+            TwoEvents(first, second) => {
                 add(first, touch);
                 add(second, touch);
             }
             ByHandler => named.iter().for_each(|&label| add(label, touch)),
             Transfer(first, second) => add(if position == 0 { first } else { second }, touch),
-            Silent | Append(..) | StoreTtl(_) | ByOptions(_) => {
+            Silent | StreamAppend(..) | StoreWithTtl(_) | ByOptions(_) => {
                 unreachable!("`run_recording_events` has resolved {event:?}")
             }
         }

@@ -64,7 +64,7 @@ impl TestHost {
     }
 
     /// Begins a log entry with a hard memory limit, which `limit` computes from the bytes in use.
-    fn begin_limited_entry(&mut self, limit: impl FnOnce(u64) -> u64) {
+    fn begin_entry_with_limit(&mut self, limit: impl FnOnce(u64) -> u64) {
         let machine = self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
         machine.set_limit(SizeLimit { bytes_max: limit(machine.bytes()), is_hard: true });
     }
@@ -74,7 +74,7 @@ impl TestHost {
         self.sequence += 1;
         let mut batch =
             self.machine.begin_batch(self.session, Sequence(self.sequence)).expect("open");
-        batch.set_staging_owner(owner);
+        batch.set_chunk_owner(owner);
         batch.apply_op(0, self.sequence, operation)
     }
 
@@ -498,8 +498,8 @@ fn once_deduplicates_after_a_slot_migration() {
     let (mut target, session) = Machine::new(GroupId(8), &SlotSet::new()).with_session(now);
     let import_id = target.begin_next_entry(now).begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
-    let mut chunks = host.machine.export(slot()).expect("frozen").all_chunks(import_id);
-    target.import_in_entries(&mut chunks, 50);
+    let mut chunks = host.machine.export_slot(slot()).expect("frozen").all_chunks(import_id);
+    target.import_chunk_per_entry(&mut chunks, 50);
     target.begin_next_entry(now).serve_slot(slot(), import_id).expect("it has arrived");
     let mut moved = TestHost { machine: target, now_ms: 1_000, session, sequence: 0 };
     assert_eq!(moved.send(&once(2)), ":2");

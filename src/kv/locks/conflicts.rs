@@ -9,7 +9,7 @@ use sunstar_store::table::{Location, Name};
 
 use crate::planted::{PlantedBug, is_planted};
 
-/// The command or transaction that uses keys. The default is a command that has no locks.
+/// A command or transaction whose keys are checked against locks. The default is a command that holds no locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LockRequester {
     /// The locker's owner ID. Locks with this owner do not block it.
@@ -24,11 +24,11 @@ pub(crate) struct Conflict {
     /// The owner of the lock, or 0 for a queue entry or a lock on a whole slot.
     pub(crate) owner: u64,
     /// The lock holder's start time. Only an older transaction may keep its own locks while it waits.
-    pub(crate) holder_since: u64,
+    pub(crate) holder_start_time: u64,
 }
 
 impl LockRequester {
-    /// Returns the lock that prevents this requester from using a key, if any.
+    /// Returns the lock, if any, that prevents this command or transaction from using `key`.
     #[inline]
     pub(crate) fn blocking_lock(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         let found = find_conflicting_lock(tables, key, |lock| match lock.kind {
@@ -41,20 +41,20 @@ impl LockRequester {
 
 impl Conflict {
     pub(crate) const fn from_lock(lock: &Lock, key: KeyLock) -> Self {
-        let (owner, holder_since) = match lock.kind {
+        let (owner, holder_start_time) = match lock.kind {
             LockKind::Prepared => (lock.owner, lock.age_order),
             LockKind::Pipeline => (lock.owner, u64::MAX),
             LockKind::Reserved => (lock.owner, 0),
             LockKind::QueuedCommand | LockKind::QueuedLock => (0, 0),
         };
-        Self { key, owner, holder_since }
+        Self { key, owner, holder_start_time }
     }
 
     /// Creates the conflict with a lock on the whole slot. It uses a dummy key, so that queueing for it blocks no other
     /// key.
     pub(crate) fn with_locked_slot(slot: Slot) -> Self {
         let key = KeyLock::of_key(Location { slot, hash: 0 }, LockMode::Exclusive);
-        Self { key, owner: 0, holder_since: 0 }
+        Self { key, owner: 0, holder_start_time: 0 }
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn dummy_key_lock(slot: Slot) -> KeyLock {
     KeyLock::of_key(Location { slot, hash: 0 }, LockMode::Shared)
 }
 
-/// Returns the first lock accepted by `counts` that conflicts with `key`, and the overlapping part of `key`.
+/// Returns the first lock that passes the filter `counts` and conflicts with `key`, and where the two overlap.
 #[inline]
 pub(crate) fn find_conflicting_lock<'a>(
     tables: &'a SlotTables,
@@ -80,7 +80,7 @@ pub(crate) fn find_conflicting_lock<'a>(
     }
 }
 
-/// Returns the conflict with the first lock accepted by `counts` that has a key in `slots`.
+/// Returns the conflict with the first lock that passes the filter `counts` and covers a key in `slots`.
 pub(crate) fn conflict_in_slots(
     tables: &SlotTables,
     slots: &RangeInclusive<Slot>,
@@ -96,7 +96,7 @@ pub(crate) fn conflict_in_slots(
 /// Returns the lock required to access a key. If the key or a field has expired, even a read needs an exclusive lock,
 /// because current lock holders still see the old value.
 #[inline]
-pub(crate) fn lock_for(
+pub(crate) fn required_lock(
     tables: &SlotTables,
     at: Location,
     name: Name<'_>,
@@ -111,7 +111,7 @@ pub(crate) fn lock_for(
     }
 }
 
-/// Whether a native operation may use its key, whose slot is served.
+/// Returns whether no lock keeps a native-protocol operation from using `key`. The group must serve the key's slot.
 #[inline]
 pub(crate) fn is_unlocked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> bool {
     !tables.has_locks() || !is_locked(tables, at, key, mode)
@@ -120,7 +120,7 @@ pub(crate) fn is_unlocked(tables: &SlotTables, at: Location, key: &[u8], mode: L
 #[inline(never)]
 fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> bool {
     let name = Name::of_key(key);
-    LockRequester::default().blocking_lock(tables, lock_for(tables, at, name, mode)).is_some()
+    LockRequester::default().blocking_lock(tables, required_lock(tables, at, name, mode)).is_some()
         && !(is_planted(PlantedBug::AbsentKeyUnlocked) && tables.live_entry_at(at, name).is_none())
 }
 

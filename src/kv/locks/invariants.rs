@@ -19,20 +19,20 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
         let matches_record = holder == Some((lock.owner, lock.age_order));
         assert!(!is_prepared || matches_record, "{lock:?} is {holder:?}'s");
         if is_prepared || !lock.kind.is_granted() {
-            let all = tables.locks_of(lock.home_slot, lock.kind, lock.owner);
-            let count = all.filter(|it| it.home_slot == lock.home_slot).count();
+            let all = tables.locks_of(lock.record_slot, lock.kind, lock.owner);
+            let count = all.filter(|it| it.record_slot == lock.record_slot).count();
             assert!(count == 1, "twice: {lock:?}");
         }
         if matches!(lock.kind, LockKind::Prepared | LockKind::Pipeline) {
-            check_exclusion(tables, lock);
+            assert_no_conflicts(tables, lock);
         }
     }
 }
 
 /// Asserts that no other lock of the same kind conflicts with `lock`. Different kinds may overlap: a locked key can be
 /// reserved, and a transaction whose timestamp is ahead of the log sees a pipeline's lease expire early.
-fn check_exclusion(tables: &SlotTables, lock: &Lock) {
-    let placeholder = dummy_key_lock(lock.home_slot);
+fn assert_no_conflicts(tables: &SlotTables, lock: &Lock) {
+    let placeholder = dummy_key_lock(lock.record_slot);
     for &key in lock.keys.iter().filter(|&&key| key != placeholder) {
         let conflict =
             find_conflicting_lock(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);

@@ -7,7 +7,7 @@ use sunstar_store::table::Name;
 
 use crate::planted::{PlantedBug, is_planted};
 
-/// The length of a lease, in milliseconds of log time: longer than an election, and shorter than clients' timeouts.
+/// The lease of a lock, in milliseconds of log time: longer than an election, and shorter than clients' timeouts.
 pub(crate) const LEASE_MS: u64 = 2_000;
 
 /// Stores the record of a lock, or renews it.
@@ -23,10 +23,10 @@ pub(crate) fn needs_renewal(tables: &SlotTables, lock: &Lock) -> bool {
 }
 
 /// Renews each active pipeline lock with less than half of its lease left.
-pub(crate) fn renew_pipelines(tables: &mut SlotTables) {
+pub(crate) fn renew_pipeline_locks(tables: &mut SlotTables) {
     let due =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline && needs_renewal(tables, it));
-    let due: Vec<_> = due.map(|it| (it.home_slot, it.name.clone())).collect();
+    let due: Vec<_> = due.map(|it| (it.record_slot, it.name.clone())).collect();
     for (record_slot, name) in due {
         put(tables, record_slot, &name, &[], LEASE_MS);
     }

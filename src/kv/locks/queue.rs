@@ -11,9 +11,9 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::records::prepare_name;
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::take_word;
-use sunstar_txn::locks::{FREE, OVERDUE_PREFIX, WAITING_PREFIX, WaitNotice};
+use sunstar_txn::locks::{FREE, LEASE_OVERDUE_PREFIX, WAITING_PREFIX, WaitNotice};
 
-use super::conflicts::{Conflict, find_conflicting_lock, lock_for};
+use super::conflicts::{Conflict, find_conflicting_lock, required_lock};
 use super::leases;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::transactions::is_lease_expired;
@@ -22,10 +22,10 @@ use crate::state::transactions::is_lease_expired;
 const RENEWAL_INTERVAL_MS: u64 = 500;
 const LEASE_MS: u64 = 1_500;
 
-/// The lock queue ticket of a slot that is waiting to migrate.
+/// The ID under which a slot migration waits in the lock queue.
 const MIGRATION_TICKET: u64 = u64::MAX;
 
-/// The keys whose locks a client waits for. A conflict reply lists them, and the client resends the list to queue.
+/// The keys whose locks a client waits for. The client gets the list on a conflict, and sends it to join the lock queue.
 #[derive(Debug, Default)]
 pub(crate) struct WantedLocks {
     /// The owner of the one lock that the client waits for, or 0 for all locks on the keys.
@@ -37,8 +37,8 @@ pub(crate) struct WantedLocks {
 #[derive(Clone, Copy)]
 pub(crate) struct QueuePosition {
     ticket: u64,
-    /// The arrival rank of the ticket's queue entry, if it has one.
-    pub(crate) rank: Option<u64>,
+    /// The requester's rank in the lock queue, by order of arrival; `None` if it is not queued.
+    pub(crate) arrival_rank: Option<u64>,
 }
 
 impl WantedLocks {
@@ -48,11 +48,12 @@ impl WantedLocks {
         keys: impl Iterator<Item = &'k [u8]>,
         mode: LockMode,
     ) -> Self {
-        let keys = keys.map(|key| lock_for(tables, Location::of_key(key), Name::of_key(key), mode));
+        let keys =
+            keys.map(|key| required_lock(tables, Location::of_key(key), Name::of_key(key), mode));
         Self { awaited_owner: 0, keys: keys.collect() }
     }
 
-    /// Encodes the list; empty in cluster versions without a lock queue.
+    /// Encodes the awaited locks for the client; empty in cluster versions without a lock queue.
     pub(crate) fn into_bytes(mut self, tables: &SlotTables) -> Vec<u8> {
         let mut bytes = Vec::new();
         if tables.context().rules.locks_keys() {
@@ -71,22 +72,24 @@ impl WantedLocks {
 impl QueuePosition {
     /// Returns the queue position of `ticket`, whose entry is stored in the slot `record_slot`.
     pub(crate) fn for_ticket(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Self {
-        let rank = find_entry(tables, record_slot, ticket).map(|queued| queued.age_order);
-        Self { ticket, rank }
+        let arrival_rank = find_entry(tables, record_slot, ticket).map(|queued| queued.age_order);
+        Self { ticket, arrival_rank }
     }
 
     /// Returns whether `queued` is a queue entry ahead of this position.
     pub(crate) fn is_behind(self, queued: &Lock) -> bool {
         match queued.kind {
             _ if is_planted(PlantedBug::LockPassesQueue) => false,
-            LockKind::QueuedCommand => self.rank.is_none_or(|rank| queued.age_order <= rank),
+            LockKind::QueuedCommand => {
+                self.arrival_rank.is_none_or(|rank| queued.age_order <= rank)
+            }
             LockKind::QueuedLock => queued.owner < self.ticket,
             _ => false,
         }
     }
 
     /// Returns the conflict with a queue entry ahead of this position that wants `key`, if any.
-    pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
+    pub(crate) fn conflict_ahead(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         tables
             .has_waiters()
             .then(|| find_conflicting_lock(tables, key, |queued| self.is_behind(queued)))?
@@ -124,7 +127,7 @@ pub(crate) fn enqueue(
         return FREE.to_vec();
     };
     let notice = WaitNotice { token: wakeup_token(tables, queued), pause_ms: RENEWAL_INTERVAL_MS };
-    notice.encode_with_prefix(if is_overdue { OVERDUE_PREFIX } else { WAITING_PREFIX })
+    notice.encode_with_prefix(if is_overdue { LEASE_OVERDUE_PREFIX } else { WAITING_PREFIX })
 }
 
 pub(crate) fn dequeue(tables: &mut SlotTables, record_slot: Slot, ticket: u64) {
@@ -133,13 +136,13 @@ pub(crate) fn dequeue(tables: &mut SlotTables, record_slot: Slot, ticket: u64) {
     }
 }
 
-/// Returns the tokens of queued clients that can now proceed or whose slot has migrated. Empty if no lock has changed.
-pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
+/// Returns the wakeup IDs of clients whose awaited locks are free or whose slot has migrated. Empty if no lock changed.
+pub(crate) fn take_wakeup_tokens(tables: &mut SlotTables) -> Vec<u64> {
     if !(tables.has_waiters() && tables.take_lock_changes()) {
         return Vec::new();
     }
     let is_due = |queued: &&Lock| {
-        !tables.owns(queued.home_slot) || blocked_keys(tables, queued).next().is_none()
+        !tables.owns(queued.record_slot) || blocked_keys(tables, queued).next().is_none()
     };
     tables.lock_waiters().filter(is_due).map(|queued| wakeup_token(tables, queued)).collect()
 }
@@ -163,13 +166,13 @@ pub(crate) fn dequeue_migration(tables: &mut SlotTables, slot: Slot) {
 
 fn find_entry(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Option<&Lock> {
     let find_kind =
-        |kind| tables.locks_of(record_slot, kind, ticket).find(|it| it.home_slot == record_slot);
+        |kind| tables.locks_of(record_slot, kind, ticket).find(|it| it.record_slot == record_slot);
     let kinds = [LockKind::QueuedCommand, LockKind::QueuedLock];
     tables.has_waiters().then(|| kinds.into_iter().find_map(find_kind))?
 }
 
 fn wakeup_token(tables: &SlotTables, queued: &Lock) -> u64 {
-    let counters = [queued.owner, queued.home_slot.number().into()];
+    let counters = [queued.owner, queued.record_slot.number().into()];
     content_hash::of_counters(tables.context().rules, counters)
 }
 
@@ -180,30 +183,30 @@ fn blocked_keys<'a>(
 ) -> impl Iterator<Item = (KeyLock, bool)> {
     let awaited_owner =
         tables.lock_record(queued).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
-    let position = QueuePosition { ticket: queued.owner, rank: Some(queued.age_order) };
+    let position = QueuePosition { ticket: queued.owner, arrival_rank: Some(queued.age_order) };
     queued.keys.iter().filter_map(move |&key| {
         if let Some((lock, part)) = find_conflicting_lock(tables, key, |it| {
             it.kind.is_granted() && [0, it.owner].contains(&awaited_owner)
         }) {
-            return Some((part, is_abandoned(tables, lock)));
+            return Some((part, is_txn_lease_expired(tables, lock)));
         }
         if awaited_owner != 0 {
             return None;
         }
         if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_slot_locked(slot)) {
-            let slot = key.slot().unwrap_or(queued.home_slot);
+            let slot = key.slot().unwrap_or(queued.record_slot);
             return Some((key, !has_live_range_lock(tables, slot)));
         }
         let blocker =
-            (queued.kind == LockKind::QueuedLock).then(|| position.blocker(tables, key))?;
+            (queued.kind == LockKind::QueuedLock).then(|| position.conflict_ahead(tables, key))?;
         blocker.map(|it| (it.key, false))
     })
 }
 
 /// Returns whether a lock is that of a transaction whose lease has ended.
-pub(crate) fn is_abandoned(tables: &SlotTables, lock: &Lock) -> bool {
+pub(crate) fn is_txn_lease_expired(tables: &SlotTables, lock: &Lock) -> bool {
     let record = tables.lock_record(lock).filter(|_| lock.kind == LockKind::Prepared);
-    record.is_some_and(|it| is_lease_expired(tables, lock.home_slot, it))
+    record.is_some_and(|it| is_lease_expired(tables, lock.record_slot, it))
 }
 
 fn has_live_range_lock(tables: &SlotTables, slot: Slot) -> bool {

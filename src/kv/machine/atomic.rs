@@ -40,14 +40,16 @@ impl Batch<'_> {
     ) -> Vec<Answer> {
         assert!(first.index == self.log_index, "{first:?} applied in entry {}", self.log_index);
         let places = (first.position..).map(|position| Position { position, ..first });
-        // A call cannot be part of an atomic batch: `EXEC` makes calls atomic.
+        // Redis commands are not allowed in an atomic batch of native operations; they use `EXEC` for atomicity.
         let known = |command: &Option<Command<'_>>| {
             command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
         };
         let all_known = commands.iter().all(known).then(|| commands.iter().copied().flatten());
         let Some(known) = all_known.map(Iterator::collect::<Vec<_>>) else {
             let rows = places.zip(commands);
-            return rows.map(|(place, command)| reject_unknown(place, known(command))).collect();
+            return rows
+                .map(|(place, command)| reject_unsupported(place, known(command)))
+                .collect();
         };
         let mut lookups = known.iter().map(|command| self.session.look_up(command.sequence));
         let outcomes = if lookups.all(|lookup| matches!(lookup, SequenceState::New)) {
@@ -57,7 +59,7 @@ impl Batch<'_> {
         };
         let rows = places.zip(&known).zip(outcomes);
         let mut answers: Vec<_> = rows
-            .map(|((place, command), outcome)| self.answer_once(place, command, outcome))
+            .map(|((place, command), outcome)| self.cache_or_replay_answer(place, command, outcome))
             .collect();
         if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED_OUTCOME)
         {
@@ -73,7 +75,7 @@ impl Batch<'_> {
         let is_free = |it: &Command<'_>| {
             is_unlocked(tables, it.operation.locate_key(), it.operation.key(), LockMode::Exclusive)
         };
-        if !tables.serves(slot) || tables.has_locks() && !commands.iter().all(is_free) {
+        if !tables.serves_slot(slot) || tables.has_locks() && !commands.iter().all(is_free) {
             return vec![(Status::WrongSlot, self.state.tables.owns(slot).into()); commands.len()];
         }
         let (budget, mut outcomes) = (self.memory_budget(), Vec::with_capacity(commands.len()));
@@ -82,9 +84,9 @@ impl Batch<'_> {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
             if !status.is_success() {
                 if is_planted(PlantedBug::HalfBatch) {
-                    self.state.tables.commit();
+                    self.state.tables.commit_journal();
                 } else {
-                    self.state.tables.undo();
+                    self.state.tables.undo_journal();
                 }
                 let failed = |at| if at == outcomes.len() { status } else { Status::Aborted };
                 return (0..commands.len()).map(|at| (failed(at), 0)).collect();
@@ -96,7 +98,12 @@ impl Batch<'_> {
     }
 
     /// Returns the session's cached answer for a duplicate command. For a new command, caches and returns `outcome`.
-    fn answer_once(&mut self, place: Position, command: &Command<'_>, outcome: Outcome) -> Answer {
+    fn cache_or_replay_answer(
+        &mut self,
+        place: Position,
+        command: &Command<'_>,
+        outcome: Outcome,
+    ) -> Answer {
         let refused = |status| Answer::refused(status, place);
         match self.session.look_up(command.sequence) {
             SequenceState::Executed(result) => result.answer(true),
@@ -113,7 +120,7 @@ impl Batch<'_> {
 }
 
 /// Rejects one command of an atomic batch that contains an unsupported command. `known`: this command is supported.
-const fn reject_unknown(position: Position, known: bool) -> Answer {
+const fn reject_unsupported(position: Position, known: bool) -> Answer {
     Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, position)
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
-use sunstar_store::allocation::ESTIMATE_STEP_MAX;
+use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AccessKind, PREFETCH_BATCH, prefetch_calls};
 use sunstar_store::table::Location;
@@ -18,9 +18,9 @@ use crate::api::memory_budget::{
     DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory, SizeLimit,
 };
 use crate::api::reply_bytes::ReplyBytes;
-use crate::calls::keyspace::{CallContext, LogOrigin};
+use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::entry;
-use crate::commands::native::execute::{Outcome, execute, execute_at};
+use crate::commands::native::execute::{Outcome, execute, execute_at_location};
 use crate::commands::native::fast_path;
 use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
@@ -33,7 +33,7 @@ use crate::state::session::{CachedResult, SequenceState, Session, SessionTotals}
 const EXPIRED_KEYS_PER_COMMAND: usize = 2;
 
 /// The reply to a call that an operator has skipped. Sessions cache it, so it must be identical in all releases.
-const SKIPPED_REPLY: &[u8] =
+const OPERATOR_SKIPPED_REPLY: &[u8] =
     b"-ERR not executed: an operator had this command skipped, because it crashed the server\r\n";
 
 /// The outcome of a command whose slot is owned but whose key is locked.
@@ -47,14 +47,14 @@ pub struct Batch<'a> {
     pub(super) session_totals: &'a mut SessionTotals,
     pub(super) log_index: Index,
     group: GroupId,
-    /// The cluster version's rules under which the log entry is applied.
+    /// The version-dependent behaviours with which the log entry is applied.
     rules: Rules,
     memory_limits: &'a mut EntryMemoryLimits,
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
     overhead_bytes: u64,
-    /// The table size up to which native commands need no memory check.
-    unchecked_bytes_max: u64,
+    /// The memory use of the key tables below which native-protocol commands skip the memory check.
+    memory_check_threshold: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     reply_bytes: usize,
     /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
@@ -63,12 +63,12 @@ pub struct Batch<'a> {
     is_blocked: bool,
     /// Returns whether the command at a log position may run only if the previous command did.
     depends_on_previous: &'a dyn Fn(Position) -> bool,
-    /// The slots where a command of the current ordered run hit a lock. The run's later commands must not overtake it.
+    /// The slots in which a command hit a lock. Later commands of the same ordered sequence must not overtake it there.
     locked_slots: BTreeSet<Slot>,
-    /// Returns whether the command at a log position starts a new ordered run, and so may overtake earlier commands.
-    starts_ordered_run: &'a dyn Fn(Position) -> bool,
-    /// The owner of the batch's staged chunks, if its client supports chunked replies.
-    staging_owner: Option<Owner>,
+    /// Returns whether the command at a log position starts an independent sequence, and so may overtake earlier ones.
+    may_overtake_earlier: &'a dyn Fn(Position) -> bool,
+    /// The ID under which the client's chunked uploads and replies are stored, if it supports chunked replies.
+    chunk_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
     string_bytes_max: usize,
     reply_buffer: Vec<u8>,
@@ -87,16 +87,17 @@ impl Machine {
         let (AppliedEntry { index, timestamp, version, .. }, group) = (self.applied, self.group);
         let Dataset { sessions, state } = self.dataset.as_deref_mut().expect(SUSPENDED_PANIC);
         let (session_bytes, metadata) =
-            (sessions.bytes_excluding(session), self.metadata.bytes().len() as u64);
+            (sessions.bytes_excluding_session(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let overhead_bytes = session_bytes + session.bytes() + metadata;
-        let mut unchecked_bytes_max =
-            MemoryBudget::unchecked_bytes_max(self.memory_limits.size_limit, overhead_bytes);
+        let mut memory_check_threshold =
+            MemoryBudget::memory_check_threshold(self.memory_limits.size_limit, overhead_bytes);
         if let Some(limit) = self.memory_limits.data_limit {
             let bytes_max =
                 state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
-            unchecked_bytes_max = unchecked_bytes_max
-                .min(MemoryBudget::unchecked_bytes_max(SizeLimit { bytes_max, is_hard: true }, 0));
+            memory_check_threshold = memory_check_threshold.min(
+                MemoryBudget::memory_check_threshold(SizeLimit { bytes_max, is_hard: true }, 0),
+            );
         }
         Ok(Batch {
             state,
@@ -105,7 +106,7 @@ impl Machine {
             log_index: index,
             group,
             rules: version.rules(),
-            unchecked_bytes_max,
+            memory_check_threshold,
             memory_limits: &mut self.memory_limits,
             limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
@@ -114,8 +115,8 @@ impl Machine {
             is_blocked: false,
             depends_on_previous: &|_| false,
             locked_slots: BTreeSet::new(),
-            starts_ordered_run: &|_| false,
-            staging_owner: None,
+            may_overtake_earlier: &|_| false,
+            chunk_owner: None,
             string_bytes_max: usize::MAX,
             reply_buffer: Vec::new(),
         })
@@ -123,21 +124,21 @@ impl Machine {
 }
 
 impl<'a> Batch<'a> {
-    /// Sets which commands depend on their predecessor, and are deferred if it cannot run. Needs cluster version 5.
-    pub fn set_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
+    /// Sets which commands are deferred if the previous command of the batch cannot run. Needs cluster version 5.
+    pub fn set_command_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
         if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
             self.depends_on_previous = follows;
         }
     }
 
-    /// Sets which commands start a new ordered run. Commands on one slot keep their order only within such a run.
+    /// Sets which commands start an independent sequence. Commands on one slot keep their order only within a sequence.
     pub fn set_ordered_run_starts(&mut self, starts_sequence: &'a dyn Fn(Position) -> bool) {
-        self.starts_ordered_run = starts_sequence;
+        self.may_overtake_earlier = starts_sequence;
     }
 
     /// Enables chunked replies for the batch if `owner` is given.
-    pub const fn set_staging_owner(&mut self, owner: Option<Owner>) {
-        self.staging_owner = owner;
+    pub const fn set_chunk_owner(&mut self, owner: Option<Owner>) {
+        self.chunk_owner = owner;
     }
 
     /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
@@ -161,7 +162,7 @@ impl<'a> Batch<'a> {
         let (mut next, mut located) =
             ([None; PREFETCH_BATCH], [Location::default(); PREFETCH_BATCH]);
         loop {
-            // With many groups, most frames have only one or two commands, so the loop skips the unused array elements.
+            // Count the filled array elements and visit only those: with many groups, most frames have one or two commands.
             let mut count = 0;
             for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
                 *next = command;
@@ -200,15 +201,15 @@ impl<'a> Batch<'a> {
     /// # Panics
     /// If `place` is not in the current log entry.
     #[cold]
-    pub fn skip(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
+    pub fn skip_command(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
         assert!(place.index == self.log_index, "{place:?} skipped in entry {}", self.log_index);
         let is_new =
             |it: &Command<'_>| matches!(self.session.look_up(it.sequence), SequenceState::New);
         let Some(Command { sequence, operation }) = command.filter(is_new) else {
             return self.apply(place, command);
         };
-        let reply =
-            matches!(operation, Operation::Call { .. }).then(|| ReplyBytes::from(SKIPPED_REPLY));
+        let reply = matches!(operation, Operation::Call { .. })
+            .then(|| ReplyBytes::from(OPERATOR_SKIPPED_REPLY));
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
         let result =
             CachedResult { number: 0, index: place.index, position: place.position, status };
@@ -250,24 +251,25 @@ impl<'a> Batch<'a> {
         let change_mark =
             self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
         self.is_blocked = self.is_blocked && (self.depends_on_previous)(log_position)
-            || !self.locked_slots.is_empty() && self.would_overtake_blocked(log_position, command);
+            || !self.locked_slots.is_empty()
+                && self.would_overtake_lock_waiter(log_position, command);
         let (outcome, reply) = match command.operation {
             // The rejection is cached, so that a late duplicate is not executed once memory is available.
             _ if self.defers_later_commands || self.is_blocked => {
                 ((Status::WindowExceeded, 0), None)
             }
             Operation::Call { slot, call }
-                if self.fits_limits(call)
+                if self.call_fits_limits(call)
                     && let Some(reply) =
-                        fast_path::maybe_execute(&mut self.state.tables, slot, call) =>
+                        fast_path::try_execute(&mut self.state.tables, slot, call) =>
             {
                 ((Status::Ok, 0), Some(reply))
             }
             Operation::Call { slot, call } => {
-                let log_origin = LogOrigin { group: self.group, log_position };
+                let log_origin = GroupLogPosition { group: self.group, log_position };
                 let bounds =
                     CallContext { log_origin, limits: self.limits, budget: self.memory_budget() };
-                let (owner, string_max) = (self.staging_owner, self.string_bytes_max);
+                let (owner, string_max) = (self.chunk_owner, self.string_bytes_max);
                 let Self { state, reply_buffer, .. } = self;
                 match entry::execute(state, slot, owner, string_max, call, bounds, reply_buffer) {
                     Ok(Status::Ok) => {
@@ -286,9 +288,9 @@ impl<'a> Batch<'a> {
             }
             ref operation
                 if self.state.tables.memory() + 2 * operation.size() as u64
-                    <= self.unchecked_bytes_max =>
+                    <= self.memory_check_threshold =>
             {
-                (execute_at(&mut self.state.tables, operation, at), None)
+                (execute_at_location(&mut self.state.tables, operation, at), None)
             }
             ref operation => (self.execute_within_budget(operation), None),
         };
@@ -304,7 +306,7 @@ impl<'a> Batch<'a> {
         }
         let result = CachedResult { number, index, position, status };
         self.cache_result(command.sequence, result, reply.as_ref());
-        // The lookup counts and the locks to wait for are reported once, and not cached in the session.
+        // Keyspace hits and misses, and the locks to wait for, are reported only now and not cached for retries.
         let reply =
             if outcome == LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
@@ -326,19 +328,19 @@ impl<'a> Batch<'a> {
 
     /// Returns whether a call is certain to stay within all limits, provided it only stores its arguments under one key.
     #[inline]
-    fn fits_limits(&self, call: &[u8]) -> bool {
+    fn call_fits_limits(&self, call: &[u8]) -> bool {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
         let fits_data =
-            |limit: DataLimit| growth + 2 * ESTIMATE_STEP_MAX <= limit.growth_bytes_max(tables);
+            |limit: DataLimit| growth + 2 * ONE_BYTE_GROWTH_MAX <= limit.growth_bytes_max(tables);
         self.rules.undoes_calls()
             && self.limits.work_max >= fast_path::FAST_PATH_WORK_MAX
-            && tables.memory() + self.reply_bytes as u64 + growth <= self.unchecked_bytes_max
+            && tables.memory() + self.reply_bytes as u64 + growth <= self.memory_check_threshold
             && self.memory_limits.data_limit.is_none_or(fits_data)
     }
 
     #[cold]
-    fn would_overtake_blocked(&mut self, position: Position, command: &Command<'_>) -> bool {
-        if (self.starts_ordered_run)(position) {
+    fn would_overtake_lock_waiter(&mut self, position: Position, command: &Command<'_>) -> bool {
+        if (self.may_overtake_earlier)(position) {
             self.locked_slots.clear();
         }
         self.locked_slots.contains(&command.operation.slot())
@@ -371,14 +373,14 @@ impl<'a> Batch<'a> {
         self.commit_if_within_budget(budget).map_or_else(|refusal| refusal, |()| outcome)
     }
 
-    /// Commits the journal of native commands if they fit `budget`. Otherwise rolls back and returns their failure.
+    /// Keeps the changes of native-protocol commands if they fit `budget`. Otherwise undoes them and returns the failure.
     pub(super) fn commit_if_within_budget(&mut self, budget: MemoryBudget) -> Result<(), Outcome> {
         let tables = &mut self.state.tables;
-        if let Err(oom) = budget.check_data(tables).and(budget.check(tables.memory(), true)) {
-            tables.undo();
+        if let Err(oom) = budget.check_maxmemory(tables).and(budget.check(tables.memory(), true)) {
+            tables.undo_journal();
             return Err(self.reject_for_memory(oom));
         }
-        tables.commit();
+        tables.commit_journal();
         Ok(())
     }
 
@@ -395,7 +397,7 @@ impl<'a> Batch<'a> {
         budget
     }
 
-    /// Records that a command was rolled back for lack of memory, and returns its outcome.
+    /// Records that a command was rolled back for lack of memory, and returns the status that defers or rejects it.
     fn reject_for_memory(&mut self, oom: OutOfMemory) -> Outcome {
         self.defers_later_commands = !self.memory_limits.record_shortage(oom);
         if self.defers_later_commands {

@@ -25,7 +25,7 @@ pub struct EvictionList {
     pub encoded_keys: Vec<u8>,
     /// The bytes that evicting the keys frees.
     pub freed_bytes: u64,
-    /// Whether the list has reached, or is near, its size limit.
+    /// Whether the list of keys to evict has reached, or is near, its size limit.
     pub is_full: bool,
 }
 
@@ -57,13 +57,13 @@ impl Machine {
         self.memory_limits.data_excess_bytes.take()
     }
 
-    /// Returns the bytes that prepared transactions will remove. Their additions in other groups may already be counted.
+    /// Returns the bytes that prepared transactions will free, so that a key moving between groups is not counted twice.
     pub fn pending_removal_bytes(&self) -> u64 {
         let state = self.dataset.as_ref().map(|content| &content.state);
         state.map_or(0, |state| state.pending_removals.bytes(&state.tables))
     }
 
-    /// Returns the size of the keys protected from eviction because deferred commands use them. `now`: the log time.
+    /// Returns the bytes of keys that may not be evicted at log time `now`, as commands waiting for memory use them.
     pub fn eviction_exempt_bytes(&self, now: WallTime) -> u64 {
         self.tables_unless_suspended().map_or(0, |tables| tables.protected_bytes(now.0 / 1_000))
     }
@@ -73,15 +73,17 @@ impl Machine {
     #[inline]
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now: impl FnOnce() -> WallTime) {
         if self.tables_unless_suspended().is_some_and(|tables| tables.eviction_config() != rule) {
-            self.tables_mut().set_eviction(rule, now().0 / 1_000);
+            self.tables_mut().set_eviction_policy(rule, now().0 / 1_000);
         }
     }
 
-    /// Returns the ranks and costs of up to `count` random keys that may be evicted; none while the machine is
-    /// suspended. `now`: the log time.
-    pub fn sample_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
+    /// Returns the eviction ranks and sizes of up to `count` random evictable keys at log time `now`. Returns none
+    /// while a command is suspended.
+    pub fn sample_eviction_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
         self.tables_unless_suspended().map_or_else(Vec::new, |tables| {
-            tables.sample_ranks(count, now.0 / 1_000, &|slot, key| self.is_unlocked(slot, key))
+            tables.sample_eviction_ranks(count, now.0 / 1_000, &|slot, key| {
+                self.is_unlocked(slot, key)
+            })
         })
     }
 
@@ -112,9 +114,9 @@ impl Machine {
     /// migrating.
     pub fn evict(&mut self, mut list: &[u8]) {
         let tables = self.tables_mut();
-        while let Some(victim) = take_victim(&mut list) {
+        while let Some(victim) = decode_victim(&mut list) {
             let (key, at) = (victim.name.key, Location::of_key(victim.name.key));
-            if tables.serves(at.slot) && is_unlocked(tables, at, key, LockMode::Exclusive) {
+            if tables.serves_slot(at.slot) && is_unlocked(tables, at, key, LockMode::Exclusive) {
                 tables.evict(at.slot, victim);
             }
         }
@@ -126,7 +128,7 @@ impl Machine {
     }
 }
 
-fn take_victim<'a>(list: &mut &'a [u8]) -> Option<Victim<'a>> {
+fn decode_victim<'a>(list: &mut &'a [u8]) -> Option<Victim<'a>> {
     let database = *list.split_off_first().filter(|&&database| database < DATABASES)?;
     let version = take_word(list)?;
     Some(Victim { name: Name { database, ..Name::of_key(take_argument(list)?) }, version })

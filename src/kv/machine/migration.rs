@@ -6,8 +6,10 @@
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
 use sunstar_store::indexes::{ClockOffsets, Lock};
-use sunstar_store::slots::{Import, SlotCounts, SlotState, SlotTables};
-use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
+use sunstar_store::slots::{ImportProgress, SlotCounts, SlotState, SlotTables};
+use sunstar_store::transfer::{
+    EntryChange, Piece, PieceHeader, SlotError, SlotExport, set_slot_time,
+};
 
 use super::Machine;
 use crate::locks::{leases, queue};
@@ -39,7 +41,7 @@ impl Machine {
     ///
     /// # Errors
     /// [`SlotError::WrongState`] unless the slot is served or frozen.
-    pub fn export(&self, slot: Slot) -> Result<SlotExport, SlotError> {
+    pub fn export_slot(&self, slot: Slot) -> Result<SlotExport, SlotError> {
         let is_final = match self.slot_state(slot) {
             SlotState::Served => is_planted(PlantedBug::FinalBeforeFrozen),
             SlotState::Frozen { .. } => true,
@@ -47,12 +49,12 @@ impl Machine {
         };
         let table = self.tables().share_table(slot);
         let export = SlotExport::new(slot, table, is_final, self.slot_time(slot, self.clock()));
-        Ok(export.with_rules(self.rules()))
+        Ok(export.with_memory_rules(self.rules()))
     }
 
     /// Sets the timestamp of a transfer chunk of `slot` to the send time `now`, regardless of when it was exported.
     pub fn set_chunk_timestamp(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
-        set_time(chunk, self.slot_time(slot, now.max(self.clock())));
+        set_slot_time(chunk, self.slot_time(slot, now.max(self.clock())));
     }
 
     /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
@@ -101,7 +103,7 @@ impl Machine {
     ///
     /// # Errors
     /// If the chunk is malformed or out of order. Nothing was changed.
-    pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<Import, SlotError> {
+    pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<ImportProgress, SlotError> {
         let chunk = Piece::parse(bytes)?;
         let header = chunk.header;
         let import = self.find_import(header.slot, header.import_id)?;
@@ -111,22 +113,22 @@ impl Machine {
         self.check_chunk_order(&header, &import)?;
         // The source group already runs the chunk's cluster version, so every node supports it.
         if chunk.min_cluster_version() > self.version() {
-            self.raise_version(chunk.min_cluster_version());
+            self.raise_cluster_version(chunk.min_cluster_version());
         }
         for change in chunk.changes() {
             match change {
-                Change::Put { name, meta, format, value } => {
+                EntryChange::Put { name, meta, format, value } => {
                     let tables = self.tables_mut();
                     tables.raw_cursor(header.slot, name).load_encoded(format, value, meta);
                 }
-                Change::Remove { name } => {
+                EntryChange::Remove { name } => {
                     self.tables_mut().raw_cursor(header.slot, name).remove();
                 }
             }
         }
         self.advance_slot_time(&header);
-        let Header { is_last: round_done, is_final, new_hash: hash, .. } = header;
-        let import = Import { next: import.next + 1, hash, is_final, round_done, ..import };
+        let PieceHeader { is_last: round_done, is_final, new_hash: hash, .. } = header;
+        let import = ImportProgress { next: import.next + 1, hash, is_final, round_done, ..import };
         self.set_slot_state(header.slot, SlotState::Arriving(import));
         Ok(import)
     }
@@ -159,11 +161,11 @@ impl Machine {
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let tables = self.tables();
         let is_in_range = tables.locked_range(slot..=slot).is_some();
-        let is_stuck =
-            leases::migration_blockers(tables, slot).any(|lock| queue::is_abandoned(tables, lock));
+        let is_stuck = leases::migration_blockers(tables, slot)
+            .any(|lock| queue::is_txn_lease_expired(tables, lock));
         match self.slot_state(slot) {
-            // An abandoned lock may depend on a group that is down. Do not queue the migration, which would block new
-            // locks.
+            // An abandoned transaction's lock may last while another group is down. Do not queue the migration behind
+            // it, since that would block all new locks on the slot.
             state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
             // Locks that span several slots are stored in another slot's record, which would not migrate with this slot.
             state @ SlotState::Served
@@ -218,7 +220,7 @@ impl Machine {
         let since = match self.slot_state(slot) {
             SlotState::Absent => return Ok(()),
             SlotState::Frozen { log_index: since }
-            | SlotState::Arriving(Import { id: since, .. }) => since,
+            | SlotState::Arriving(ImportProgress { id: since, .. }) => since,
             state @ SlotState::Served => return Err(SlotError::WrongState { slot, state }),
         };
         if since != named {
@@ -230,7 +232,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Returns whether an importing slot has completed a transfer round, and matches its source's content at that time.
+    /// Returns whether an importing slot has received a full copy, which matches its source's content when it was sent.
     pub fn has_complete_copy(&self, slot: Slot) -> bool {
         let SlotState::Arriving(import) = self.slot_state(slot) else { return false };
         import.round_done && import.next > 0 && self.check_content_hash(slot, import.hash).is_ok()
@@ -241,13 +243,13 @@ impl Machine {
     pub fn force_serve_slot(&mut self, slot: Slot) {
         let is_arriving = matches!(self.slot_state(slot), SlotState::Arriving(_));
         if is_arriving && !self.has_complete_copy(slot) {
-            // An incomplete transfer round may contain a partial collection.
+            // Discard an unfinished import, because it may hold only part of a collection.
             self.discard_slot(slot);
         }
         self.set_slot_state(slot, SlotState::Served);
         // Remove imported multi-slot prepare records. They are stale: the other slots in this group already have their
         // writes.
-        let is_copied = |it: &&Lock| is_arriving && it.home_slot == slot && it.spans_slots();
+        let is_copied = |it: &&Lock| is_arriving && it.record_slot == slot && it.spans_slots();
         let copied = self.tables().locks_on(slot).filter(is_copied);
         for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
             leases::remove_lock(self.tables_mut(), slot, &name);
@@ -270,7 +272,7 @@ impl Machine {
     ///
     /// The keys are no longer part of the state, and [`Self::bytes`] does not count them.
     pub fn free_dropped_keys(&mut self, keys_max: usize) -> bool {
-        !self.is_suspended() && self.tables_mut().reclaim(keys_max)
+        !self.is_suspended() && self.tables_mut().free_discarded(keys_max)
     }
 
     /// Returns how many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
@@ -285,7 +287,7 @@ impl Machine {
     }
 
     /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
-    fn advance_slot_time(&mut self, &Header { slot, sequence, slot_time, .. }: &Header) {
+    fn advance_slot_time(&mut self, &PieceHeader { slot, sequence, slot_time, .. }: &PieceHeader) {
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(slot_time);
         }
@@ -296,15 +298,15 @@ impl Machine {
 
     fn start_new_import(&mut self, slot: Slot) -> Index {
         let import_id = self.applied().0;
-        self.set_slot_state(slot, SlotState::Arriving(Import::new(import_id)));
+        self.set_slot_state(slot, SlotState::Arriving(ImportProgress::new(import_id)));
         import_id
     }
 
     /// Returns the slot's import, which must have the ID `named`.
-    fn find_import(&self, slot: Slot, named: Index) -> Result<Import, SlotError> {
+    fn find_import(&self, slot: Slot, named: Index) -> Result<ImportProgress, SlotError> {
         match self.slot_state(slot) {
             SlotState::Arriving(import) if import.id == named => Ok(import),
-            SlotState::Arriving(Import { id: since, .. }) => {
+            SlotState::Arriving(ImportProgress { id: since, .. }) => {
                 Err(SlotError::StaleMigration { slot, named, since })
             }
             state => Err(SlotError::WrongState { slot, state }),
@@ -312,8 +314,12 @@ impl Machine {
     }
 
     /// Fails unless a chunk is the next one that the import expects.
-    fn check_chunk_order(&self, header: &Header, import: &Import) -> Result<(), SlotError> {
-        let Header { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
+    fn check_chunk_order(
+        &self,
+        header: &PieceHeader,
+        import: &ImportProgress,
+    ) -> Result<(), SlotError> {
+        let PieceHeader { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
         if number > import.next {
             return Err(SlotError::TooEarly { slot, expected: import.next, found: number });
         }

@@ -29,7 +29,7 @@ use self::summary::{MachineSummary, PendingEffects, SizeCounts};
 use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{EntryMemoryLimits, MemoryBudget, RequiredMemory, SizeLimit};
-use crate::calls::keyspace::LogOrigin;
+use crate::calls::keyspace::GroupLogPosition;
 use crate::commands::cross::traces::collect_txn_traces;
 use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
@@ -38,8 +38,8 @@ use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 use crate::state::metadata::Metadata;
-use crate::state::session::{SessionView, Sessions};
-use crate::state::waiters::{Waiter, record_name};
+use crate::state::session::{SessionSummary, Sessions};
+use crate::state::waiters::{Waiter, waiter_record_name};
 use crate::state::{State, transactions};
 
 /// The limit on expired keys removed at the start of each log entry. After cluster version 1, commands remove more.
@@ -58,7 +58,7 @@ const ORDINAL_BITS: u32 = 16;
 /// [`restart_import`](Self::restart_import), [`serve_slot`](Self::serve_slot), [`freeze_slot`](Self::freeze_slot),
 /// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
 /// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
-/// [`track_changes`](Self::track_changes), [`take_changes`](Self::take_changes) and
+/// [`track_key_changes`](Self::track_key_changes), [`take_key_changes`](Self::take_key_changes) and
 /// [`stop_tracking_changes`](Self::stop_tracking_changes). Methods that take `&self` are queries.
 ///
 /// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
@@ -109,7 +109,7 @@ impl Machine {
         mut state: State,
         metadata: Metadata,
     ) -> Self {
-        state.tables.set_log_context(applied.entry_context(group));
+        state.tables.set_log_context(applied.log_context(group));
         state.tables.record_bulk_removal();
         Self {
             group,
@@ -169,7 +169,7 @@ impl Machine {
         self.state_mut().paused_wait_queues.clear();
         self.state_mut().over_limit_scripts.clear();
         self.expire_read_buffers(clock);
-        self.sync_table_context();
+        self.update_log_context();
     }
 
     /// Returns the cluster version under which the next log entry is applied.
@@ -187,11 +187,11 @@ impl Machine {
     ///
     /// # Panics
     /// If this program does not know the version.
-    pub fn raise_version(&mut self, version: ClusterVersion) {
+    pub fn raise_cluster_version(&mut self, version: ClusterVersion) {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
         self.applied.version = self.applied.version.max(version);
         // Update the tables now, because reads may run before the next log entry.
-        self.sync_table_context();
+        self.update_log_context();
     }
 
     /// Returns the offset from log time to wall-clock time, in microseconds.
@@ -205,7 +205,7 @@ impl Machine {
         let is_known = self.rules().has_dates();
         if is_known {
             self.applied.wall_offset = offset;
-            self.sync_table_context();
+            self.update_log_context();
         }
         is_known
     }
@@ -219,11 +219,11 @@ impl Machine {
     /// Advances the clock to at least `time`, the time of another group from which a slot arrives.
     pub(crate) fn advance_clock(&mut self, time: WallTime) {
         self.applied.clock = self.applied.clock.max(time);
-        self.sync_table_context();
+        self.update_log_context();
     }
 
-    fn sync_table_context(&mut self) {
-        let context = self.applied.entry_context(self.group);
+    fn update_log_context(&mut self) {
+        let context = self.applied.log_context(self.group);
         self.tables_mut().set_log_context(context);
     }
 
@@ -232,11 +232,10 @@ impl Machine {
         if self.is_suspended() {
             return;
         }
-        let context =
-            LogContext { now_ms: now.0 / 1_000, ..self.applied.entry_context(self.group) };
+        let context = LogContext { now_ms: now.0 / 1_000, ..self.applied.log_context(self.group) };
         self.tables_mut().set_log_context(context);
         self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
-        self.sync_table_context();
+        self.update_log_context();
     }
 
     /// Returns the earliest key expiry, as log time in Unix milliseconds. Each later log entry removes up to a few
@@ -255,7 +254,7 @@ impl Machine {
     /// # Panics
     /// If the ordinal does not fit 16 bits or does not increase within the entry.
     pub fn open_session(&mut self, ordinal: u32) -> Result<SessionId, SessionError> {
-        self.open_owned_session(None, ordinal)
+        self.open_session_for_owner(None, ordinal)
     }
 
     /// Like [`Self::open_session`], and closes the sessions that `owner` had before it restarted. Their commands that
@@ -266,7 +265,7 @@ impl Machine {
     ///
     /// # Panics
     /// As [`Self::open_session`].
-    pub fn open_owned_session(
+    pub fn open_session_for_owner(
         &mut self,
         owner: Option<SessionOwner>,
         ordinal: u32,
@@ -284,9 +283,9 @@ impl Machine {
         self.dataset_mut().sessions.close(session);
     }
 
-    /// Ends the lease of the blocked client `id`, which may have disconnected. Call only while applying a log entry.
+    /// Stops serving the blocked client `id`, which may have disconnected. Call only while applying a log entry.
     pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
-        let (tables, name) = (self.tables_mut(), record_name(id));
+        let (tables, name) = (self.tables_mut(), waiter_record_name(id));
         if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
             let record = Waiter { lease_end: 0, ..waiter }.encode();
             tables.live_cursor(slot, Name::of_record(&name)).put_keep_ttl(&record);
@@ -302,26 +301,26 @@ impl Machine {
 
     /// Renews pipeline locks in the current log entry. A deferred command is rolled back, so it cannot renew its own lock.
     pub fn renew_pipeline_locks(&mut self) {
-        crate::locks::leases::renew_pipelines(self.tables_mut());
+        crate::locks::leases::renew_pipeline_locks(self.tables_mut());
     }
 
-    /// Sets the memory limits of reads until the next log entry: `bytes` of working memory beyond the usual slack, and
-    /// a reply of up to the state's size plus `reply_bytes`.
+    /// Sets the memory limits of reads until the next log entry: `bytes` of temporary memory beyond what any command
+    /// may use, and a reply of up to the state's size plus `reply_bytes`.
     pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
-        let State { tables, read_budget, read_reply_bytes_max, .. } = self.state_mut();
+        let State { tables, read_memory_budget, read_reply_bytes_max, .. } = self.state_mut();
         let size_limit =
             SizeLimit { bytes_max: tables.memory().saturating_add(bytes), is_hard: true };
-        *read_budget = MemoryBudget::new(size_limit, &Limits::STANDARD, tables.memory(), 0);
+        *read_memory_budget = MemoryBudget::new(size_limit, &Limits::STANDARD, tables.memory(), 0);
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
-    /// Splits the node's memory budget for stream-unpacking reads evenly among its `groups` non-empty groups.
+    /// Divides the memory in which reads may unpack stream entries evenly among the node's `groups` non-empty groups.
     pub fn divide_read_memory(&mut self, groups: usize) {
         self.state_mut().reads_sharing_budget = groups.max(1);
     }
 
     /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
-    pub const fn take_memory_need(&mut self) -> Option<RequiredMemory> {
+    pub const fn take_required_memory(&mut self) -> Option<RequiredMemory> {
         self.memory_limits.largest_memory_need.take()
     }
 
@@ -355,12 +354,14 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        Ok(self.get_at(Location::of_key(key), key)?.and_then(|entry| entry.text()?.as_short()))
+        Ok(self
+            .get_at_location(Location::of_key(key), key)?
+            .and_then(|entry| entry.text()?.as_short()))
     }
 
-    fn get_at(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
+    fn get_at_location(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
-        let read = self.tables().serves(at.slot)
+        let read = self.tables().serves_slot(at.slot)
             && is_unlocked(self.tables(), at, key, LockMode::Shared)
             || is_planted(PlantedBug::FrozenRead) && frozen()
             || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
@@ -388,7 +389,7 @@ impl Machine {
                 prefetch_keys(self.tables(), &located[..count], AccessKind::Read);
             }
             for (key, at) in next[..count].iter().zip(&located) {
-                on_result(match self.get_at(*at, key) {
+                on_result(match self.get_at_location(*at, key) {
                     Ok(Some(entry)) => entry
                         .text()
                         .ok_or(Status::WrongType)
@@ -421,19 +422,19 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
     pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
-        let (status, reply) = self.answer_call(None, slot, call);
+        let (status, reply) = self.execute_read(None, slot, call);
         if status == Status::WrongSlot { Err(WrongSlot) } else { Ok((status, reply)) }
     }
 
     /// Like [`Self::call`], but an `owner` enables chunked replies, and `WrongSlot` is returned as a status. If its
     /// cause is a lock, the bytes list the locks to wait for.
     #[doc(hidden)]
-    pub fn answer_call(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
+    pub fn execute_read(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
             return (Status::WrongSlot, Vec::new());
         }
         let log_position = Position { index: self.applied.index, position: 0 };
-        let origin = LogOrigin { group: self.group, log_position };
+        let origin = GroupLogPosition { group: self.group, log_position };
         entry::execute_read(self.state(), slot, owner, call, origin, &self.limits)
     }
 
@@ -455,7 +456,7 @@ impl Machine {
 
     /// Encodes the unfinished transactions, so that they can be reconciled after a loss of quorum (`txn::traces`).
     #[doc(hidden)]
-    pub fn txn_traces(&self) -> Vec<u8> {
+    pub fn encode_unfinished_txns(&self) -> Vec<u8> {
         sunstar_txn::traces::encode(
             self.tables_unless_suspended().into_iter().flat_map(collect_txn_traces),
         )
@@ -528,7 +529,7 @@ impl Machine {
         self.dataset.as_ref().map(|content| &content.state.tables)
     }
 
-    /// Returns the states of all slots, which no call changes.
+    /// Returns each slot's ownership state. Commands never change it, so it is available while one is suspended.
     pub(crate) fn slot_ownership(&self) -> &Ownership {
         self.summary.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
     }
@@ -542,7 +543,7 @@ impl Machine {
         SizeCounts {
             key_count: tables.entry_count() - tables.record_count(),
             expiring_keys: tables.expiring_keys(),
-            internal_records: tables.record_count() - tables.transient_count(),
+            internal_records: tables.record_count() - tables.transient_record_count(),
             bytes: tables.memory() + sessions.bytes() + self.host_metadata().len() as u64,
             session_count: sessions.len(),
         }
@@ -589,8 +590,8 @@ impl Machine {
     }
 
     /// Returns the open sessions, by id.
-    pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
-        self.dataset().sessions.views()
+    pub fn session_summaries(&self) -> impl Iterator<Item = SessionSummary> {
+        self.dataset().sessions.summaries()
     }
 
     /// Returns how many slots are served.

@@ -6,7 +6,7 @@ use sunstar_base::WallTime;
 use super::Machine;
 
 impl Machine {
-    /// Whether the replica keeps any long reply or scratch copy.
+    /// Returns whether the replica buffers any long reply, or temporary key copies for a gateway's trial run.
     #[doc(hidden)]
     #[inline]
     pub fn has_read_buffers(&self) -> bool {
@@ -18,11 +18,11 @@ impl Machine {
 
     /// Estimates the extra memory used by the temporary key copies kept for gateways' trial runs.
     #[doc(hidden)]
-    pub fn scratch_bytes(&self) -> u64 {
+    pub fn trial_run_copy_bytes(&self) -> u64 {
         self.dataset.as_ref().map_or(0, |it| it.state.scratch_copies.borrow().bytes())
     }
 
-    /// Frees the replies and copies whose leases have ended by the log time `now`.
+    /// Frees the buffered long replies and trial runs' key copies that have expired by the log time `now`.
     #[doc(hidden)]
     #[inline]
     pub fn expire_read_buffers(&mut self, now: WallTime) {

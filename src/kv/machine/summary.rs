@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::Change;
-use sunstar_store::effects::Event;
+use sunstar_store::effects::PubSubEvent;
 use sunstar_store::slots::{DataSize, Ownership};
 
 /// The cached counts and slot states that a machine reports while a suspended task owns its keys and sessions.
@@ -26,6 +26,6 @@ pub(super) struct SizeCounts {
 /// The events and changes of finished calls, which the host can take without waiting for a suspended call.
 #[derive(Default)]
 pub(crate) struct PendingEffects {
-    pub(crate) events: Vec<Event>,
-    pub(crate) changes: Vec<Change>,
+    pub(crate) events: Vec<PubSubEvent>,
+    pub(crate) key_changes: Vec<Change>,
 }

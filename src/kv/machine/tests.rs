@@ -80,7 +80,7 @@ fn replica_restored_from_a_snapshot_is_identical() {
         }
         let frozen = (machine.applied(), machine.state_hash(), machine.bytes());
         let mut snapshot = machine.snapshot();
-        assert_eq!(snapshot.applied(), frozen.0);
+        assert_eq!(snapshot.last_applied(), frozen.0);
         let (mut chunks, mut missed) = (Vec::new(), Vec::new());
         while let Some(chunk) = snapshot.next_chunk(300) {
             chunks.push(chunk);
@@ -172,7 +172,7 @@ fn batched_commands_match_commands_applied_singly() {
             if index == 1 {
                 machine.open_session(0).expect("there is room");
             }
-            let session = machine.session_views().next().expect("it was opened").id;
+            let session = machine.session_summaries().next().expect("it was opened").id;
             let lowest_awaited = Sequence(sequence.saturating_sub(50).max(1));
             machine.begin_batch(session, lowest_awaited).expect("open")
         });
@@ -213,14 +213,14 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
         // The last request arrives late, from a gateway process that has since restarted.
         let owners = [[1, 0, 7], [1, 0, 7], [1, 1, 7], [2, 0, 7], [0; 3], [2, 0, 6]];
         let open = |(ordinal, owner)| {
-            machine.open_owned_session(SessionOwner::from_words(owner), ordinal).expect("room")
+            machine.open_session_for_owner(SessionOwner::from_words(owner), ordinal).expect("room")
         };
         let sessions: Vec<_> = (0..).zip(owners).map(open).collect();
         assert_eq!(machine.session_count(), owners.len());
         let mut machines = [machine.clone_via_snapshot(4_096), machine];
         for machine in &mut machines {
             machine.begin_entry(Index(2), Term(1), WallTime(6));
-            machine.open_owned_session(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
+            machine.open_session_for_owner(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
             for (at, &session) in sessions.iter().enumerate() {
                 assert_eq!(machine.begin_batch(session, Sequence(1)).is_err(), at < closed, "{at}");
             }

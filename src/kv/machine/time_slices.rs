@@ -23,14 +23,14 @@ use crate::state::applied::AppliedEntry;
 /// A task that has used up its time slice. Its machine is [suspended](Machine::is_suspended) until the task ends.
 pub struct SuspendedTask<T>(Task<(Machine, T)>);
 
-/// The result of a task on a machine, or the suspended task.
+/// The outcome of running a state machine task for one time slice: its result, or the task to resume later.
 pub type TaskProgress<T> = Progress<T, SuspendedTask<T>>;
 
 impl Machine {
-    /// Begins a slice: work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
+    /// Begins a time slice: commands are suspended after [`Limits::time_slice_work`](crate::Limits::time_slice_work) instructions.
     pub fn begin_time_slice(&self) {
         let is_endless = is_planted(PlantedBug::LongCallHoldsCore);
-        meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
+        meter::begin_time_slice(if is_endless { u64::MAX } else { self.limits.time_slice_work });
     }
 
     /// Returns whether the current time slice is used up. If so, further work should run as a suspendable task.
@@ -52,7 +52,7 @@ impl Machine {
     }
 
     /// Runs `apply` on the current log entry as a suspendable task. While suspended, the entry does not count as applied.
-    pub fn apply_in_slices<T: 'static>(
+    pub fn apply_in_time_slices<T: 'static>(
         &mut self,
         apply: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
@@ -60,7 +60,7 @@ impl Machine {
     }
 
     /// Runs `read` between log entries as a suspendable task. While it is suspended, no entry can begin.
-    pub fn read_in_slices<T: 'static>(
+    pub fn read_in_time_slices<T: 'static>(
         &mut self,
         read: impl FnOnce(&Self) -> T + 'static,
     ) -> TaskProgress<T> {
@@ -72,13 +72,13 @@ impl Machine {
         (applied, state_hash): (AppliedEntry, u64),
         work: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
-        let (ownership, counts) = (self.tables().share_ownership(), self.size_counts());
+        let (ownership, counts) = (self.tables().snapshot_ownership(), self.size_counts());
         let data_size = self.data_size();
         let mut dataset = self.dataset.take();
         let tables = &mut dataset.as_deref_mut().expect("its counts were read").state.tables;
         tables.events_mut().move_events(&mut self.pending_effects.events);
         let changes = tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take);
-        self.pending_effects.changes.extend(changes);
+        self.pending_effects.key_changes.extend(changes);
         let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
         let mut worker = Self { dataset, metadata, pending_effects, summary: None, ..*self };
         (self.applied, self.summary) =
@@ -87,23 +87,23 @@ impl Machine {
             let result = work(&mut worker);
             (worker, result)
         });
-        self.on_progress(progress)
+        self.handle_task_progress(progress)
     }
 
-    fn on_progress<T>(
+    fn handle_task_progress<T>(
         &mut self,
         progress: Progress<(Self, T), Task<(Self, T)>>,
     ) -> TaskProgress<T> {
         match progress {
             Progress::Done((worker, result)) => {
-                self.restore_dataset(worker);
+                self.take_state_from_task(worker);
                 Progress::Done(result)
             }
             Progress::Suspended(task) => Progress::Suspended(SuspendedTask(task)),
         }
     }
 
-    fn restore_dataset(&mut self, worker: Self) {
+    fn take_state_from_task(&mut self, worker: Self) {
         assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
         (self.dataset, self.applied, self.memory_limits) =
             (worker.dataset, worker.applied, worker.memory_limits);
@@ -113,7 +113,7 @@ impl Machine {
 impl<T> SuspendedTask<T> {
     /// Resumes the task for the rest of the time slice. `machine` must be the one that started it.
     pub fn resume(self, machine: &mut Machine) -> TaskProgress<T> {
-        machine.on_progress(self.0.resume())
+        machine.handle_task_progress(self.0.resume())
     }
 
     /// Returns the instructions that the suspended call has taken so far.
@@ -123,6 +123,6 @@ impl<T> SuspendedTask<T> {
 
     /// Cancels the task as soon as possible. Afterwards `machine` may only be freed.
     pub fn abandon(self, machine: &mut Machine) {
-        machine.restore_dataset(self.0.cancel().0);
+        machine.take_state_from_task(self.0.cancel().0);
     }
 }

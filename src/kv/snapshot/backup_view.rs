@@ -13,7 +13,7 @@ use crate::machine::Machine;
 /// A copy-on-write view of all slots of a group. Pass it to [`GarbageQueue`] when it is no longer needed.
 pub struct BackupView {
     applied_index: Index,
-    pages: Pages,
+    slot_pages: Pages,
     overwritten_sizes: RetainedMemory,
 }
 
@@ -22,7 +22,7 @@ impl Machine {
     pub fn backup_view(&self) -> BackupView {
         BackupView {
             applied_index: self.applied().0,
-            pages: self.tables().snapshot_pages(),
+            slot_pages: self.tables().snapshot_pages(),
             overwritten_sizes: RetainedMemory::default(),
         }
     }
@@ -52,14 +52,15 @@ impl BackupView {
         self.applied_index
     }
 
-    /// Returns the index of the page that contains `slot`, below [`SNAPSHOT_PAGES`](crate::SNAPSHOT_PAGES).
+    /// Returns the index of the copy-on-write page of slots that contains `slot`, below
+    /// [`SNAPSHOT_PAGE_COUNT`](crate::SNAPSHOT_PAGE_COUNT).
     pub const fn page_of_slot(slot: Slot) -> usize {
         slot.position() / PAGE_SLOTS
     }
 
     /// Measures how much of `pages` the live `machine` has overwritten since the view was taken.
     pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten_sizes.measure_pages(&self.pages, machine.tables(), pages);
+        self.overwritten_sizes.measure_pages(&self.slot_pages, machine.tables(), pages);
     }
 
     /// Returns the measured bytes that only this view keeps alive.
@@ -67,8 +68,8 @@ impl BackupView {
         self.overwritten_sizes.bytes()
     }
 
-    /// Releases overwritten pages in `pages` until about `bytes` are freed, and returns the bytes freed. The slots of
-    /// released pages then read as empty.
+    /// Frees about `bytes` of the backup's copy-on-write `pages` that the live state has since overwritten, and returns
+    /// the bytes freed. The slots in those pages then read as empty.
     pub fn release(&mut self, pages: Range<usize>, bytes: u64, garbage: &mut GarbageQueue) -> u64 {
         let mut freed = 0;
         for page in pages {
@@ -76,7 +77,7 @@ impl BackupView {
             if freed < bytes && cost > 0 {
                 freed += cost;
                 self.overwritten_sizes.set(page, 0);
-                garbage.reclaimer.add_pages(vec![self.pages[page].take()]);
+                garbage.reclaimer.add_pages(vec![self.slot_pages[page].take()]);
             }
         }
         freed
@@ -100,14 +101,14 @@ impl BackupView {
     }
 
     fn table(&self, slot: Slot) -> Option<&Table> {
-        self.pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
+        self.slot_pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
     }
 }
 
 impl GarbageQueue {
     /// Queues a backup view's pages to be freed, unless something else still refers to them.
     pub fn add_backup_view(&mut self, view: BackupView) {
-        self.reclaimer.add_pages(view.pages);
+        self.reclaimer.add_pages(view.slot_pages);
     }
 }
 
@@ -117,7 +118,7 @@ mod tests {
     use sunstar_base::{GroupId, Sequence, SessionId, Slot, SlotSet, WallTime};
 
     use super::*;
-    use crate::{Operation, SNAPSHOT_PAGES};
+    use crate::{Operation, SNAPSHOT_PAGE_COUNT};
 
     struct TestWriter(Machine, SessionId, u64);
 
@@ -138,7 +139,7 @@ mod tests {
 
         /// Returns the memory that only `view` keeps alive, as a percentage of the state's size.
         fn overwritten_percent(&self, view: &mut BackupView) -> u64 {
-            view.measure_overwritten(&self.0, 0..SNAPSHOT_PAGES);
+            view.measure_overwritten(&self.0, 0..SNAPSHOT_PAGE_COUNT);
             view.overwritten_bytes() * 100 / self.0.bytes()
         }
     }
@@ -160,7 +161,7 @@ mod tests {
         (0..36).for_each(|n| writer.call(&[b"SET", &key(n), &[7; 10_000]]));
         let mut view = writer.0.backup_view();
         let mut values = |writer: &TestWriter| {
-            view.measure_overwritten(&writer.0, 0..SNAPSHOT_PAGES);
+            view.measure_overwritten(&writer.0, 0..SNAPSHOT_PAGE_COUNT);
             view.overwritten_bytes() / 10_000
         };
         writer.call(&[b"SET", &key(10), &[8; 10_000]]);

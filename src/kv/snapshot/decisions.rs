@@ -7,18 +7,18 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{Rules, Slot};
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::LogContext;
 use sunstar_store::table::records::{DECISION_PREFIX, KEY_LOCK_PREFIX, PREPARE, decision_name};
 use sunstar_store::table::{Entry, Name};
-use sunstar_store::transfer::{Change, Piece, SlotContent};
+use sunstar_store::transfer::{EntryChange, Piece, SlotContent};
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 
 use crate::api::limits::Limits;
 use crate::api::memory_budget::MemoryBudget;
-use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
+use crate::calls::keyspace::{CallContext, GroupLogPosition, Keyspace};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
 use crate::commands::cross::prepared::PrepareRecord;
 use crate::commands::dispatch::run_command;
@@ -29,50 +29,53 @@ use crate::state::transactions::transaction_of;
 /// The commit decisions found in a backup's chunks so far.
 #[derive(Clone, Debug, Default)]
 pub struct CommitDecisions {
-    /// The slots that must execute their writes, by the name of the decision's record.
-    slots: BTreeMap<Vec<u8>, Vec<Slot>>,
-    /// The prepare records that include writes for other slots, by their own slot and name.
-    multi_slot: BTreeMap<Slot, BTreeMap<Vec<u8>, MultiSlotRecord>>,
+    /// For each committed transaction, by its decision record's name: the slots that must apply their prepared writes.
+    slots_by_txn: BTreeMap<Vec<u8>, Vec<Slot>>,
+    /// The prepare records with writes for several slots, keyed by the slot that stores them and by record name.
+    multi_slot_prepares: BTreeMap<Slot, BTreeMap<Vec<u8>, MultiSlotPrepare>>,
 }
 
 #[derive(Clone, Debug)]
-struct MultiSlotRecord {
+struct MultiSlotPrepare {
     /// The slots that the prepare record covers besides its own, in ascending order.
     slots: Vec<Slot>,
     /// The prepare record's value, as the encoded chunks found in the backup.
-    encoded_chunks: Vec<(Format, Vec<u8>)>,
+    encoded_chunks: Vec<(ValueFormat, Vec<u8>)>,
 }
 
 impl CommitDecisions {
     /// Collects the commit decisions in a backup's next chunk. Ignores a malformed chunk, which fails when applied.
     pub fn scan_chunk(&mut self, chunk: &[u8]) {
         let is_decision =
-            |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION_PREFIX);
+            |name: Name<'_>| name.is_internal && name.key.first() == Some(&DECISION_PREFIX);
         let Ok(chunk) = Piece::parse(chunk) else { return };
         let slot = chunk.header.slot;
         if (chunk.header.sequence, chunk.header.old_hash) == (0, 0) {
-            self.multi_slot.remove(&slot);
+            self.multi_slot_prepares.remove(&slot);
         }
         for change in chunk.changes() {
             match change {
-                Change::Put { name, value, .. } if is_decision(name) => {
+                EntryChange::Put { name, value, .. } if is_decision(name) => {
                     let slots = value.get(Transaction::BYTES..).and_then(slots_of);
-                    self.slots.insert(name.key.to_vec(), slots.unwrap_or_default());
+                    self.slots_by_txn.insert(name.key.to_vec(), slots.unwrap_or_default());
                 }
-                Change::Remove { name } if is_decision(name) => _ = self.slots.remove(name.key),
-                Change::Put { name, format, value, .. } if name.is_record => {
+                EntryChange::Remove { name } if is_decision(name) => {
+                    _ = self.slots_by_txn.remove(name.key);
+                }
+                EntryChange::Put { name, format, value, .. } if name.is_internal => {
                     let Some(lock) = Lock::read(slot, name.key, 0).filter(Lock::spans_slots) else {
                         continue;
                     };
-                    let own = self.multi_slot.entry(slot).or_default().entry(lock.name.clone());
+                    let own =
+                        self.multi_slot_prepares.entry(slot).or_default().entry(lock.name.clone());
                     let slots = lock.other_slots().collect();
-                    let MultiSlotRecord { encoded_chunks, .. } =
-                        own.or_insert(MultiSlotRecord { slots, encoded_chunks: Vec::new() });
+                    let MultiSlotPrepare { encoded_chunks, .. } =
+                        own.or_insert(MultiSlotPrepare { slots, encoded_chunks: Vec::new() });
                     encoded_chunks.truncate(if format.is_continuation() { usize::MAX } else { 0 });
                     encoded_chunks.push((format, value.to_vec()));
                 }
-                Change::Remove { name } if name.is_record => {
-                    self.multi_slot
+                EntryChange::Remove { name } if name.is_internal => {
+                    self.multi_slot_prepares
                         .extract_if(slot..=slot, |_, all| {
                             all.remove(name.key).is_some() && all.is_empty()
                         })
@@ -103,12 +106,14 @@ impl CommitDecisions {
 
     /// Returns whether the transaction has a commit decision that includes `slot`.
     fn has_committed(&self, transaction: &Transaction, slot: Slot) -> bool {
-        self.slots.get(&decision_name(transaction.nonce)[..]).is_some_and(|it| it.contains(&slot))
+        self.slots_by_txn
+            .get(&decision_name(transaction.nonce)[..])
+            .is_some_and(|it| it.contains(&slot))
     }
 
     /// Returns the committed prepare records stored in other slots that may have writes for `slot`.
     fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = PrepareRecord> {
-        let by_slot = self.multi_slot.iter();
+        let by_slot = self.multi_slot_prepares.iter();
         let all =
             by_slot.flat_map(|(&record_slot, all)| all.values().map(move |it| (record_slot, it)));
         all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
@@ -134,7 +139,7 @@ impl CommitDecisions {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
         let bounds = CallContext {
-            log_origin: LogOrigin::default(),
+            log_origin: GroupLogPosition::default(),
             limits: &Limits::STANDARD,
             budget: MemoryBudget::UNLIMITED,
         };

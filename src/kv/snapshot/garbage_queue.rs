@@ -16,7 +16,7 @@ use crate::state::session::SessionList;
 #[derive(Default)]
 pub struct GarbageQueue {
     pub(super) reclaimer: Reclaimer,
-    /// The sessions to free. Each counts as one key against the limit of a step.
+    /// The sessions to free. Each counts as one key towards the limit on keys freed at a time.
     sessions: SessionList,
 }
 
@@ -29,7 +29,7 @@ impl GarbageQueue {
     }
 
     /// Queues a partly restored state to be freed.
-    pub fn add_restore(&mut self, restore: Restorer) {
+    pub fn add_partial_restore(&mut self, restore: Restorer) {
         self.reclaimer.add_tables(restore.state.tables);
         self.sessions.extend(restore.sessions.into_list());
     }
@@ -132,7 +132,7 @@ mod tests {
         }
         assert!(restore.bytes() > 100_000);
         let mut garbage = GarbageQueue::default();
-        garbage.add_restore(restore);
+        garbage.add_partial_restore(restore);
         assert!(garbage.key_count() > 1_000);
         free_in_steps(&mut garbage, 1_000);
         assert!(garbage.is_empty());

@@ -5,12 +5,12 @@ use sunstar_base::{
     Bytes, ClusterVersion, GroupId, Index, Sequence, SessionId, SessionOwner, Slot, SlotSet, Term,
     WallTime,
 };
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::encoding::{Reader, UnexpectedEnd};
-use sunstar_store::slots::{Import, SlotState};
-use sunstar_store::table::{Meta, Name, VERSION_END};
+use sunstar_store::slots::{ImportProgress, SlotState};
+use sunstar_store::table::{KEY_VERSION_END, KeyMeta, Name};
 
-use super::writer::{FIRST_FORMAT, FORMAT_VERSION, flag, kind};
+use super::writer::{CLUSTER_V1_FORMAT, FORMAT_VERSION, flag, kind};
 use crate::api::command::Status;
 use crate::machine::Machine;
 use crate::state::State;
@@ -33,7 +33,7 @@ pub enum RestoreError {
     MisplacedRecord(u8),
     /// The snapshot has an unsupported format version.
     #[error(
-        "the snapshot's state has format {0}; this version reads formats {FIRST_FORMAT} and {FORMAT_VERSION}"
+        "the snapshot's state has format {0}; this version reads formats {CLUSTER_V1_FORMAT} and {FORMAT_VERSION}"
     )]
     UnsupportedFormat(u16),
     /// The snapshot has a cluster version that this program does not support.
@@ -114,12 +114,12 @@ pub struct Restorer {
     pub(super) state: State,
     /// The end of the most recent range of served slots. Ranges must ascend.
     last_served_slot: Option<Slot>,
-    /// The most recent frozen or importing slot. These must ascend, and no range of served slots may follow.
+    /// The last frozen or importing slot read. A snapshot must list those in ascending order, after all served slots.
     migrating_slot: Option<Slot>,
     /// The slot whose entries are being read. Slots must ascend, and no session may follow.
     current_slot: Option<Slot>,
     /// The sequence number of the most recent result record, if its reply may still follow.
-    last_result: Option<Sequence>,
+    last_result_sequence: Option<Sequence>,
     /// The state hash from the end record, once that has been read.
     expected_hash: Option<u64>,
 }
@@ -136,7 +136,7 @@ impl Restorer {
             last_served_slot: None,
             migrating_slot: None,
             current_slot: None,
-            last_result: None,
+            last_result_sequence: None,
             expected_hash: None,
         }
     }
@@ -178,7 +178,8 @@ impl Restorer {
         let is_in_body = self.last_applied.is_some() && self.expected_hash.is_none();
         let sessions = is_in_body && self.current_slot.is_none();
         let offsets = sessions && self.sessions.len() == 0;
-        let states = offsets && self.state.tables.offsets().next_slot(Slot::default()).is_none();
+        let states =
+            offsets && self.state.tables.offsets().next_slot_with_offset(Slot::default()).is_none();
         let rules = self.last_applied.map(|it| it.version.rules()).unwrap_or_default();
         match kind {
             kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),
@@ -201,7 +202,9 @@ impl Restorer {
             kind::CACHED_RESULT if sessions && self.sessions.len() > 0 => {
                 self.read_cached_result(reader)
             }
-            kind::CACHED_REPLY if sessions && self.last_result.is_some() => self.read_reply(reader),
+            kind::CACHED_REPLY if sessions && self.last_result_sequence.is_some() => {
+                self.read_reply(reader)
+            }
             kind::SLOT_RECORD if is_in_body => self.read_slot(reader),
             kind::KEY_ENTRY if is_in_body && self.current_slot.is_some() => self.read_entry(reader),
             kind::SCRIPT_SOURCE if is_in_body && rules.keeps_scripts() => {
@@ -215,7 +218,7 @@ impl Restorer {
 
     fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let format = u16::from_le_bytes(reader.take_array()?);
-        if format != FORMAT_VERSION && format != FIRST_FORMAT {
+        if format != FORMAT_VERSION && format != CLUSTER_V1_FORMAT {
             return Err(RestoreError::UnsupportedFormat(format));
         }
         let found = GroupId(u32::from_le_bytes(reader.take_array()?));
@@ -225,19 +228,19 @@ impl Restorer {
         let (index, term) = (Index(reader.u64()?), Term(reader.u64()?));
         let (timestamp, clock) = (WallTime(reader.u64()?), WallTime(reader.u64()?));
         let version = match format {
-            FIRST_FORMAT => ClusterVersion::FIRST,
+            CLUSTER_V1_FORMAT => ClusterVersion::FIRST,
             _ => ClusterVersion(u8::from_le_bytes(reader.take_array()?)),
         };
         if !(ClusterVersion::FIRST..=ClusterVersion::NEWEST).contains(&version) {
             return Err(RestoreError::UnsupportedVersion(version));
         }
-        let wall_offset = if format == FIRST_FORMAT { 0 } else { reader.u64()?.cast_signed() };
+        let wall_offset = if format == CLUSTER_V1_FORMAT { 0 } else { reader.u64()?.cast_signed() };
         self.last_applied =
             Some(AppliedEntry { index, term, timestamp, clock, version, wall_offset });
         Ok(())
     }
 
-    /// Reads a part of the metadata. Only the canonical split is accepted, since all replicas write identical records.
+    /// Reads a chunk of the host's metadata. All but the last must be full, since all replicas write identical records.
     fn read_metadata(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let (at, bytes) = (self.metadata.len(), u32::from_le_bytes(reader.take_array()?) as usize);
         let part = reader.take(bytes)?;
@@ -281,12 +284,14 @@ impl Restorer {
             let (next, hash) = (reader.u64()?, reader.u64()?);
             let flags = u8::from_le_bytes(reader.take_array()?);
             // The next chunk number must not be `u64::MAX`, because incrementing it would overflow.
-            if flags & !(flag::FINAL_ROUND | flag::ROUND_COMPLETE) != 0 || next == u64::MAX {
+            if flags & !(flag::FINAL_IMPORT_ROUND | flag::IMPORT_ROUND_COMPLETE) != 0
+                || next == u64::MAX
+            {
                 return Err(bad);
             }
             let (is_final, round_done) =
-                (flags & flag::FINAL_ROUND != 0, flags & flag::ROUND_COMPLETE != 0);
-            SlotState::Arriving(Import { id: log_index, next, hash, is_final, round_done })
+                (flags & flag::FINAL_IMPORT_ROUND != 0, flags & flag::IMPORT_ROUND_COMPLETE != 0);
+            SlotState::Arriving(ImportProgress { id: log_index, next, hash, is_final, round_done })
         };
         let applied = self.last_applied.map_or(Index(0), |applied| applied.index);
         if Some(slot) <= self.migrating_slot || self.state.tables.owns(slot) || log_index > applied
@@ -301,7 +306,8 @@ impl Restorer {
     fn read_clock_offset(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let number = u16::from_le_bytes(reader.take_array()?);
         let offset = i64::from_le_bytes(reader.take_array()?);
-        let is_next = |slot: &Slot| self.state.tables.offsets().next_slot(*slot).is_none();
+        let is_next =
+            |slot: &Slot| self.state.tables.offsets().next_slot_with_offset(*slot).is_none();
         let slot = Slot::new(number).filter(|it| offset != 0 && self.has_slot(*it) && is_next(it));
         self.state.tables.set_clock_offset(slot.ok_or(RestoreError::BadSlot(number))?, offset);
         Ok(())
@@ -323,7 +329,7 @@ impl Restorer {
             None
         };
         self.sessions.push(Session::new(id, last_use, lowest).with_owner(owner));
-        self.last_result = None;
+        self.last_result_sequence = None;
         Ok(())
     }
 
@@ -344,12 +350,12 @@ impl Restorer {
         }
         let status = status.ok_or(bad)?;
         sums.cache_result(session, sequence, CachedResult { number, index, position, status });
-        self.last_result = Some(sequence);
+        self.last_result_sequence = Some(sequence);
         Ok(())
     }
 
     fn read_reply(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let sequence = self.last_result.take().expect("checked by `read_record`");
+        let sequence = self.last_result_sequence.take().expect("checked by `read_record`");
         let length = u32::from_le_bytes(reader.take_array()?);
         let reply = reader.take(length as usize)?;
         let (session, sums) = self.sessions.newest_mut().expect("it has a result");
@@ -380,15 +386,15 @@ impl Restorer {
         let name = Name::read(flags, reader.take(key_length as usize)?);
         let name = name.ok_or(RestoreError::BadKey(slot))?;
         let value = reader.take(value_length as usize)?;
-        let is_valid = version < VERSION_END
+        let is_valid = version < KEY_VERSION_END
             && expires == (expiry != 0)
-            && (name.is_record || Slot::of_key(name.key) == slot);
+            && (name.is_internal || Slot::of_key(name.key) == slot);
         let mut cursor = self.state.tables.raw_cursor(slot, name);
-        let form = Format::validate(flags, value).ok_or(RestoreError::BadKey(slot))?;
+        let form = ValueFormat::validate(flags, value).ok_or(RestoreError::BadKey(slot))?;
         if !is_valid || cursor.entry().is_some() != form.is_continuation() {
             return Err(RestoreError::BadKey(slot));
         }
-        cursor.load_encoded(form, value, Meta { version, expiry });
+        cursor.load_encoded(form, value, KeyMeta { version, expiry });
         Ok(())
     }
 

@@ -9,13 +9,13 @@ use std::rc::Rc;
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
-use sunstar_store::collection::{DiffCursor, Format};
+use sunstar_store::collection::{DiffCursor, ValueFormat};
 use sunstar_store::indexes::{ClockOffsets, hash_of_offset};
 use sunstar_store::slots::{
-    Import, Ownership, PAGE_COUNT, PAGE_SLOTS, Page, Pages, RetainedMemory, SlotState,
+    ImportProgress, Ownership, PAGE_COUNT, PAGE_SLOTS, Pages, RetainedMemory, SlotPage, SlotState,
     hash_of_state,
 };
-use sunstar_store::table::{Entry, Meta};
+use sunstar_store::table::{Entry, KeyMeta};
 
 use crate::machine::Machine;
 use crate::planted::{PlantedBug, is_planted};
@@ -25,7 +25,7 @@ use crate::state::session::SessionList;
 use crate::state::sources;
 
 /// The snapshot format of cluster version 1, which programs that know only that version can read.
-pub(crate) const FIRST_FORMAT: u16 = 4;
+pub(crate) const CLUSTER_V1_FORMAT: u16 = 4;
 
 /// The snapshot format from cluster version 2 on.
 pub(crate) const FORMAT_VERSION: u16 = 5;
@@ -53,8 +53,8 @@ pub(crate) mod kind {
 
 /// The flag bits in the records of importing slots and of keys.
 pub(crate) mod flag {
-    pub(crate) const FINAL_ROUND: u8 = 1;
-    pub(crate) const ROUND_COMPLETE: u8 = 2;
+    pub(crate) const FINAL_IMPORT_ROUND: u8 = 1;
+    pub(crate) const IMPORT_ROUND_COMPLETE: u8 = 2;
 
     pub(crate) const HAS_EXPIRY: u8 = 2;
 }
@@ -70,7 +70,7 @@ pub struct Snapshot {
     ownership: Ownership,
     /// The clock offsets of slots that migrated from other groups.
     clock_offsets: ClockOffsets,
-    /// The tables. Each page is released once written.
+    /// The slots' key tables, in copy-on-write pages. Each page is released once it is written to the snapshot.
     pub(super) pages: Pages,
     overwritten_sizes: RetainedMemory,
     /// The sessions, released together once written.
@@ -87,7 +87,7 @@ pub struct Snapshot {
     written_hash: u64,
     next_record: NextRecord,
     /// How much of the next entry is written, if it is a large collection or a long string.
-    value_progress: DiffCursor,
+    large_value_cursor: DiffCursor,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +104,7 @@ enum NextRecord {
     Session(usize),
     /// The cached results of a session: its index, and the starting position in its window.
     CachedResults(usize, usize),
-    /// The keys of a slot: its number, and the starting position in its table.
+    /// The next records are a slot's keys: the slot number, and the position in its table at which to continue.
     Slot(usize, usize),
     /// The oldest script source that is not written yet.
     ScriptSource,
@@ -124,7 +124,7 @@ impl Snapshot {
     }
 
     /// Returns the index and term of the snapshot's last log entry, and the highest log timestamp up to that entry.
-    pub const fn applied(&self) -> (Index, Term, WallTime) {
+    pub const fn last_applied(&self) -> (Index, Term, WallTime) {
         (self.last_applied.index, self.last_applied.term, self.last_applied.timestamp)
     }
 
@@ -166,7 +166,7 @@ impl Snapshot {
         let AppliedEntry { index, term, timestamp, clock, version, wall_offset } =
             self.last_applied;
         let is_first = !version.rules().stores_cluster_version();
-        let format = if is_first { FIRST_FORMAT } else { FORMAT_VERSION };
+        let format = if is_first { CLUSTER_V1_FORMAT } else { FORMAT_VERSION };
         out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&self.group.0.to_le_bytes());
         for word in [index.0, term.0, timestamp.0, clock.0] {
@@ -214,10 +214,10 @@ impl Snapshot {
             SlotState::Frozen { log_index } => {
                 encode(out, kind::FROZEN_SLOT, &[slot.number()], &[log_index.0]);
             }
-            SlotState::Arriving(Import { id, next, hash, is_final, round_done }) => {
+            SlotState::Arriving(ImportProgress { id, next, hash, is_final, round_done }) => {
                 encode(out, kind::IMPORTING_SLOT, &[slot.number()], &[id.0, next, hash]);
-                let flags = (u8::from(is_final) * flag::FINAL_ROUND)
-                    | (u8::from(round_done) * flag::ROUND_COMPLETE);
+                let flags = (u8::from(is_final) * flag::FINAL_IMPORT_ROUND)
+                    | (u8::from(round_done) * flag::IMPORT_ROUND_COMPLETE);
                 out.push(flags);
             }
         }
@@ -226,7 +226,7 @@ impl Snapshot {
     }
 
     fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
-        let Some((slot, offset)) = self.clock_offsets.next_slot(from) else {
+        let Some((slot, offset)) = self.clock_offsets.next_slot_with_offset(from) else {
             return NextRecord::Session(0);
         };
         self.written_hash = self.written_hash.wrapping_add(hash_of_offset(slot, offset));
@@ -256,7 +256,7 @@ impl Snapshot {
 
     fn write_cached_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> NextRecord {
         let session = &self.sessions[at].1;
-        let Some((position, sequence, result)) = session.result_from(from) else {
+        let Some((position, sequence, result)) = session.first_result_from(from) else {
             return NextRecord::Session(at + 1);
         };
         let words = [sequence.0, result.number.cast_unsigned(), result.index.0];
@@ -275,7 +275,7 @@ impl Snapshot {
         let Some(page) = self.pages.get_mut(number) else { return NextRecord::ScriptSource };
         match page.as_deref().and_then(|page| page.entry(offset, from)) {
             Some(entry) => {
-                if from == 0 && self.value_progress == DiffCursor::default() {
+                if from == 0 && self.large_value_cursor == DiffCursor::default() {
                     let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
                     encode(out, kind::SLOT_RECORD, &[slot], &[]);
                 }
@@ -283,15 +283,16 @@ impl Snapshot {
                 let key_bytes = entry.key().len();
                 let part_bytes =
                     if key_bytes > KEY_MAX { key_bytes } else { COLLECTION_CHUNK_BYTES };
-                let (form, value, rest) = entry.encode_part(None, self.value_progress, part_bytes);
+                let (form, value, rest) =
+                    entry.encode_part(None, self.large_value_cursor, part_bytes);
                 encode_entry(out, entry, form, &value);
                 let hash = entry.name().record_hash(form, &value, entry.meta());
                 self.written_hash = self.written_hash.wrapping_add(hash);
-                self.value_progress = rest.unwrap_or_default();
+                self.large_value_cursor = rest.unwrap_or_default();
                 NextRecord::Slot(slot, from + usize::from(rest.is_none()))
             }
             None if page.is_none() || offset + 1 == PAGE_SLOTS => {
-                *page = None::<Rc<Page>>;
+                *page = None::<Rc<SlotPage>>;
                 self.overwritten_sizes.set(number, 0);
                 NextRecord::Slot((number + 1) * PAGE_SLOTS, 0)
             }
@@ -301,7 +302,7 @@ impl Snapshot {
 
     fn write_script_source(&mut self, out: &mut Vec<u8>) -> NextRecord {
         let Some(source) = self.script_sources.pop_front() else { return NextRecord::End };
-        self.written_hash = self.written_hash.wrapping_add(sources::hash_of(&source));
+        self.written_hash = self.written_hash.wrapping_add(sources::hash_source(&source));
         out.push(kind::SCRIPT_SOURCE);
         push_argument(out, &source);
         NextRecord::ScriptSource
@@ -322,8 +323,8 @@ fn encode(out: &mut Vec<u8>, kind: u8, slots: &[u16], words: &[u64]) {
     out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
 }
 
-fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Format, value: &[u8]) {
-    let (name, Meta { version, expiry }) = (entry.name(), entry.meta());
+fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: ValueFormat, value: &[u8]) {
+    let (name, KeyMeta { version, expiry }) = (entry.name(), entry.meta());
     let expires = if expiry == 0 { 0 } else { flag::HAS_EXPIRY };
     out.extend_from_slice(&[kind::KEY_ENTRY, name.flags() | expires | form.flags()]);
     for length in [name.written_len(), value.len()] {
@@ -359,14 +360,14 @@ impl Machine {
             clock_offsets,
             pages: tables.snapshot_pages(),
             overwritten_sizes: RetainedMemory::default(),
-            sessions: sessions.shared_list(),
+            sessions: sessions.list_for_snapshot(),
             script_sources: sources.all_oldest_first(),
             session_count: sessions.len() as u64,
             state_hash: self.state_hash(),
             expected_hash: hashes.fold(0, u64::wrapping_add),
             written_hash: 0,
             next_record: NextRecord::Header,
-            value_progress: DiffCursor::default(),
+            large_value_cursor: DiffCursor::default(),
         }
     }
 }

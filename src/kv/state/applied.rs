@@ -2,7 +2,7 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Term, WallTime};
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::VERSION_END;
+use sunstar_store::table::KEY_VERSION_END;
 
 use crate::planted::{PlantedBug, is_planted};
 
@@ -24,25 +24,25 @@ pub(crate) struct AppliedEntry {
     pub(crate) wall_offset: i64,
 }
 
-/// The bits of a key's version that hold the entry's index; the group is above them.
-const INDEX_BITS: u32 = 42;
+/// The number of low bits of a key's version that hold the log index of its last write. The group ID is above them.
+const VERSION_INDEX_BITS: u32 = 42;
 
 /// Returns the log index encoded in a key's version, or `None` if another group assigned the version.
 pub(crate) fn index_of_version(group: GroupId, version: u64) -> Option<Index> {
-    let first = (u64::from(group.0) + 1) << INDEX_BITS;
-    let index = version.wrapping_sub(first) & (VERSION_END - 1);
-    (index >> INDEX_BITS == 0).then_some(Index(index))
+    let first = (u64::from(group.0) + 1) << VERSION_INDEX_BITS;
+    let index = version.wrapping_sub(first) & (KEY_VERSION_END - 1);
+    (index >> VERSION_INDEX_BITS == 0).then_some(Index(index))
 }
 
 impl AppliedEntry {
     /// Returns this log entry's time, cluster version rules and key version. From cluster version 2 on, key versions
     /// are unique across groups, so an equal version means an unchanged key even after a slot migration.
-    pub(crate) fn entry_context(self, group: GroupId) -> LogContext {
+    pub(crate) fn log_context(self, group: GroupId) -> LogContext {
         let rules = self.version.rules();
         let is_named =
             rules.names_groups_in_key_versions() && !is_planted(PlantedBug::VersionsOfOneLog);
-        let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };
-        let version = group.wrapping_add(self.index.0) & (VERSION_END - 1);
+        let group = if is_named { (u64::from(group.0) + 1) << VERSION_INDEX_BITS } else { 0 };
+        let version = group.wrapping_add(self.index.0) & (KEY_VERSION_END - 1);
         let (now_ms, wall_offset_ms) = (self.clock.0 / 1_000, self.wall_offset / 1_000);
         LogContext { version, now_ms, wall_offset_ms, rules, leader_term_id: group ^ self.term.0 }
     }

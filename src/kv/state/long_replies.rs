@@ -15,9 +15,9 @@ const REPLY_TTL_MS: u64 = 30_000;
 pub(crate) struct LongReplies(Vec<BufferedReply>);
 
 struct BufferedReply {
-    token: Token,
+    fetch_token: Token,
     parts: ReplyParts,
-    /// How many clients have yet to fetch the reply's end.
+    /// The number of clients that have not yet fetched the reply's last chunk.
     reader_count: u32,
     expires_at_ms: u64,
 }
@@ -32,14 +32,16 @@ impl LongReplies {
         now_ms: u64,
     ) -> bool {
         self.expire(now_ms);
-        let (token, expires_at_ms) = (handle.token, now_ms + REPLY_TTL_MS);
-        if let Some(buffered) = self.0.iter_mut().find(|buffered| buffered.token == token) {
+        let (fetch_token, expires_at_ms) = (handle.token, now_ms + REPLY_TTL_MS);
+        if let Some(buffered) =
+            self.0.iter_mut().find(|buffered| buffered.fetch_token == fetch_token)
+        {
             (buffered.reader_count, buffered.expires_at_ms) =
                 (buffered.reader_count.saturating_add(1), expires_at_ms);
         } else if self.0.iter().map(|buffered| buffered.parts.copied_bytes()).sum::<usize>()
             <= bytes_max
         {
-            self.0.push(BufferedReply { token, parts, reader_count: 1, expires_at_ms });
+            self.0.push(BufferedReply { fetch_token, parts, reader_count: 1, expires_at_ms });
         } else {
             return false;
         }
@@ -55,7 +57,8 @@ impl LongReplies {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Some(buffered) = self.0.iter_mut().find(|buffered| buffered.token == *token) else {
+        let Some(buffered) = self.0.iter_mut().find(|buffered| buffered.fetch_token == *token)
+        else {
             return false;
         };
         let end = offset.saturating_add(length);

@@ -32,7 +32,7 @@ impl Metadata {
     pub(crate) fn new(bytes: Bytes) -> Self {
         let count = bytes.len();
         assert!(count <= ANNEX_MAX, "an annex of {count} bytes, more than {ANNEX_MAX}");
-        let hash = hash_of(&bytes);
+        let hash = hash_metadata(&bytes);
         Self { bytes, hash }
     }
 
@@ -45,7 +45,7 @@ impl Metadata {
     }
 
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        hash_of(&self.bytes)
+        hash_metadata(&self.bytes)
     }
 
     /// Returns the bytes of the snapshot's record that begins at `at`; empty at the end.
@@ -55,6 +55,6 @@ impl Metadata {
     }
 }
 
-fn hash_of(bytes: &[u8]) -> u64 {
+fn hash_metadata(bytes: &[u8]) -> u64 {
     if bytes.is_empty() { 0 } else { content_hash::of_bytes(HASH_SEED, bytes) }
 }

@@ -39,20 +39,20 @@ pub(crate) struct State {
     pub(crate) lookups: Cell<LookupCounts>,
     pub(crate) script_activity: RefCell<ScriptActivity>,
     /// The number of calls that used keys of several slots since the count was last taken. Only for statistics.
-    pub(crate) multi_slot_calls: Cell<u64>,
-    /// The token and reply of each waiter that the current entry has served.
+    pub(crate) multi_slot_call_count: Cell<u64>,
+    /// The wakeup ID and reply of each blocked client that the current log entry has served.
     pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
-    /// The wait queues whose key this log entry reserved for one waiter. The others are then invited to share its
-    /// transaction.
+    /// The wait queues whose key this log entry reserved for one blocked client. The other clients in them are then
+    /// offered to pop in that client's transaction.
     pub(crate) paused_wait_queues: BTreeSet<PausedWaitQueue>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
     pub(crate) over_limit_scripts: Vec<u64>,
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
     pub(crate) random_draw_count: Cell<u64>,
-    pub(crate) read_budget: MemoryBudget,
-    /// The number of reads on this node that may hold unpacked streams at once, and so share `read_budget`.
+    pub(crate) read_memory_budget: MemoryBudget,
+    /// The number of reads on this node that may hold decoded stream entries at once, and so share `read_memory_budget`.
     pub(crate) reads_sharing_budget: usize,
-    /// The bytes that a read's reply may copy.
+    /// The most bytes that a read-only command may copy into its reply.
     pub(crate) read_reply_bytes_max: u64,
     /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
@@ -88,12 +88,12 @@ impl State {
             read_script_sources: RefCell::default(),
             lookups: Cell::default(),
             script_activity: RefCell::default(),
-            multi_slot_calls: Cell::default(),
+            multi_slot_call_count: Cell::default(),
             wakeups: Vec::new(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),
             random_draw_count: Cell::default(),
-            read_budget: MemoryBudget::UNLIMITED,
+            read_memory_budget: MemoryBudget::UNLIMITED,
             reads_sharing_budget: 1,
             read_reply_bytes_max: u64::MAX,
             long_replies: RefCell::default(),

@@ -14,12 +14,12 @@ use sunstar_store::slots::SlotTables;
 #[derive(Default)]
 pub(crate) struct PendingRemovals {
     by_txn: BTreeMap<(Slot, u64), u64>,
-    /// How many entries were left after ended transactions were last swept out.
+    /// The length of `by_txn` after finished transactions were last removed. They are removed again once it doubles.
     len_after_sweep: usize,
 }
 
 impl PendingRemovals {
-    /// Records that the writes which the transaction with this nonce is preparing in `slot` will free `bytes`.
+    /// Records that the writes that transaction `nonce` is preparing in `slot` will free `bytes` when it commits.
     pub(crate) fn record(&mut self, tables: &SlotTables, slot: Slot, nonce: u64, bytes: u64) {
         if bytes == 0 {
             self.by_txn.remove(&(slot, nonce));

@@ -42,20 +42,20 @@ impl ReplyParts {
     }
 
     pub(crate) fn push(&mut self, bytes: Vec<u8>) {
-        self.add(ReplyPart::Owned(bytes));
+        self.push_part(ReplyPart::Owned(bytes));
     }
 
     pub(crate) fn push_shared(&mut self, string: &LongString, range: Range<usize>) {
         self.shared_bytes += range.len();
-        self.add(ReplyPart::Shared(string.clone(), range));
+        self.push_part(ReplyPart::Shared(string.clone(), range));
     }
 
     pub(crate) fn append(&mut self, other: Self) {
         self.shared_bytes += other.shared_bytes;
-        other.parts.into_iter().for_each(|(_, part)| self.add(part));
+        other.parts.into_iter().for_each(|(_, part)| self.push_part(part));
     }
 
-    fn add(&mut self, part: ReplyPart) {
+    fn push_part(&mut self, part: ReplyPart) {
         let length = part.text().1.len();
         if length > 0 {
             self.parts.push((self.len, part));

@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 
 use sunstar_store::collection::DiffCursor;
-use sunstar_store::slots::{RetainedMemory, SNAPSHOT_PAGES, SlotTables};
+use sunstar_store::slots::{RetainedMemory, SNAPSHOT_PAGE_COUNT, SlotTables};
 
 /// The time for which a scratch copy is kept after its last use, in milliseconds.
 const SCRATCH_TTL_MS: u64 = 30_000;
 
-/// The scratch copies that a replica keeps for one group.
+/// The temporary key copies that a group's replica keeps for gateways' trial runs.
 #[derive(Default)]
 pub(crate) struct ScratchCopies {
-    /// The scratch copies by their gateway-assigned IDs, each with the end of its lease.
+    /// Each trial run's temporary key copies, by gateway-assigned ID, with the time at which they expire.
     by_id: BTreeMap<u64, (Box<ScratchCopy>, u64)>,
     bytes: u64,
     next_sweep_ms: u64,
@@ -24,16 +24,16 @@ pub(crate) struct ScratchCopies {
 
 #[derive(Default)]
 pub(crate) struct ScratchCopy {
-    /// The copied keys. `None` until a query needs them.
+    /// The temporary copies of the keys that a gateway's trial run uses. `None` until a query needs them.
     pub(crate) tables: Option<SlotTables>,
-    /// The number of requests served, and the response to the last one, which the gateway may resend.
-    pub(crate) read_count: u32,
+    /// The number of requests served, and the last response, kept in case the gateway resends its request.
+    pub(crate) served_request_count: u32,
     pub(crate) last_response: Vec<u8>,
     /// The fragments received so far of queries that span several requests.
     pub(crate) query_fragments: Vec<u8>,
     /// The position of the next part of a value that is being fetched in parts.
-    pub(crate) export_position: Option<DiffCursor>,
-    /// The approximate memory that the copy does not share with the real keys, as of its last insertion.
+    pub(crate) next_chunk_cursor: Option<DiffCursor>,
+    /// The approximate bytes that these copies do not share with the real keys, measured when they were last stored.
     bytes: u64,
 }
 
@@ -44,12 +44,12 @@ impl ScratchCopies {
         Some(scratch)
     }
 
-    /// Stores a scratch copy and renews its lease. `keys`: the tables that it was copied from.
+    /// Stores a trial run's temporary key copies and restarts their TTL. `keys`: the tables that they were copied from.
     pub(crate) fn insert(&mut self, number: u64, mut scratch: Box<ScratchCopy>, keys: &SlotTables) {
         let (now_ms, mut retained) = (keys.read_time_ms(), RetainedMemory::default());
         self.expire(now_ms);
         if let Some(tables) = &scratch.tables {
-            retained.measure_pages(&tables.snapshot_pages(), keys, 0..SNAPSHOT_PAGES);
+            retained.measure_pages(&tables.snapshot_pages(), keys, 0..SNAPSHOT_PAGE_COUNT);
         }
         scratch.bytes =
             retained.bytes() + (scratch.last_response.len() + scratch.query_fragments.len()) as u64;

@@ -11,10 +11,10 @@ type CommandCounts = Vec<(&'static Command, u32, u32)>;
 
 #[derive(Default)]
 pub(crate) struct ScriptActivity {
-    /// The counts of the scripts that have ended, and those of the running script, which may yet be undone and run again.
+    /// The per-command call counts of finished scripts, and those of the running script, which may yet be rerun.
     command_counts: CommandCounts,
-    running_counts: CommandCounts,
-    /// The encoded events. The bytes from `finished_events_len` on belong to the running script.
+    current_script_counts: CommandCounts,
+    /// The encoded `MONITOR` lines and ACL denials. Those from `finished_events_len` on belong to the running script.
     events: Vec<u8>,
     finished_events_len: usize,
     pub(crate) last_script_stop: ScriptStopTime,
@@ -33,7 +33,7 @@ pub(crate) enum ScriptStopTime {
 impl ScriptActivity {
     #[inline]
     pub(crate) fn count_command(&mut self, command: &'static Command, has_failed: bool) {
-        add_command_count(&mut self.running_counts, (command, 1, has_failed.into()));
+        add_command_count(&mut self.current_script_counts, (command, 1, has_failed.into()));
     }
 
     pub(crate) const fn remaining_bytes(&self) -> usize {
@@ -46,9 +46,9 @@ impl ScriptActivity {
         }
     }
 
-    /// Keeps the running script's counts and events if `counts`, or discards them because it will run again.
+    /// Keeps the script's command counts and `MONITOR` and ACL records if `counts`; otherwise drops them, as it will rerun.
     pub(crate) fn end_script(&mut self, counts: bool) {
-        for count in self.running_counts.drain(..).filter(|_| counts) {
+        for count in self.current_script_counts.drain(..).filter(|_| counts) {
             add_command_count(&mut self.command_counts, count);
         }
         self.finished_events_len =

@@ -70,7 +70,7 @@ pub(crate) struct Session {
     results: VecDeque<Option<CachedResult>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
-    /// The replies of the calls among `results`, by ascending sequence.
+    /// The cached RESP replies of the Redis commands in `results`, by ascending sequence number.
     replies: VecDeque<(Sequence, ReplyBytes)>,
     /// About how many bytes `replies` takes. It depends on content alone, so replicas agree.
     replies_bytes: u64,
@@ -106,7 +106,10 @@ impl Session {
     }
 
     /// Returns the first cached result at or after `position` in the window, with its position and sequence number.
-    pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, CachedResult)> {
+    pub(crate) fn first_result_from(
+        &self,
+        position: usize,
+    ) -> Option<(usize, Sequence, CachedResult)> {
         let mut rest = self.results.iter().enumerate().skip(position);
         let (position, result) = rest.find_map(|(at, result)| Some((at, (*result)?)))?;
         Some((position, Sequence(self.window_start.0 + position as u64), result))
@@ -136,7 +139,7 @@ impl Session {
     pub(crate) fn cache_reply(&mut self, sequence: Sequence, reply: ReplyBytes) {
         let hash = self.reply_hash(sequence, &reply);
         self.results_hash = self.results_hash.wrapping_add(hash);
-        self.replies_bytes += reply_cost(&reply);
+        self.replies_bytes += reply_memory_bytes(&reply);
         if self.replies.back().is_none_or(|&(last, _)| last < sequence) {
             return self.replies.push_back((sequence, reply));
         }
@@ -205,7 +208,7 @@ impl Session {
         {
             let hash = self.reply_hash(*sequence, reply);
             self.results_hash = self.results_hash.wrapping_sub(hash);
-            self.replies_bytes -= reply_cost(reply);
+            self.replies_bytes -= reply_memory_bytes(reply);
             self.replies.pop_front();
         }
         // Release the capacity left over from a load spike.
@@ -247,13 +250,13 @@ impl Session {
 }
 
 /// Returns the approximate memory use of one cached reply, in bytes.
-const fn reply_cost(reply: &[u8]) -> u64 {
+const fn reply_memory_bytes(reply: &[u8]) -> u64 {
     reply.len() as u64 + 64
 }
 
 /// A summary of a session, for display to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionView {
+pub struct SessionSummary {
     /// The session's ID.
     pub id: SessionId,
     /// The log time of the session's last batch.
@@ -298,7 +301,7 @@ impl SessionTotals {
         reply: ReplyBytes,
     ) {
         let before = session.results_hash;
-        self.reply_bytes += reply_cost(&reply);
+        self.reply_bytes += reply_memory_bytes(&reply);
         session.cache_reply(sequence, reply);
         self.hash = self.hash.wrapping_add(session.results_hash.wrapping_sub(before));
     }
@@ -367,7 +370,7 @@ impl Sessions {
     }
 
     pub(crate) fn close(&mut self, id: SessionId) {
-        if let Some(position) = self.position(id) {
+        if let Some(position) = self.index_of(id) {
             let (_, session) = self.list.remove(position);
             self.totals.subtract(&session);
         }
@@ -384,7 +387,7 @@ impl Sessions {
         lowest_awaited: Sequence,
         now: WallTime,
     ) -> Result<(&mut Session, &mut SessionTotals), SessionError> {
-        let position = self.position(id).ok_or(SessionError::Expired)?;
+        let position = self.index_of(id).ok_or(SessionError::Expired)?;
         let session = Rc::make_mut(&mut self.list[position].1);
         self.totals.subtract(session);
         session.begin_batch(lowest_awaited, now);
@@ -393,7 +396,7 @@ impl Sessions {
     }
 
     /// Returns shared references to all sessions in their current state, for a snapshot.
-    pub(crate) fn shared_list(&self) -> SessionList {
+    pub(crate) fn list_for_snapshot(&self) -> SessionList {
         self.list.clone()
     }
 
@@ -412,8 +415,8 @@ impl Sessions {
     }
 
     /// Returns all open sessions, by id.
-    pub(crate) fn views(&self) -> impl Iterator<Item = SessionView> {
-        self.list.iter().map(|(_, session)| SessionView {
+    pub(crate) fn summaries(&self) -> impl Iterator<Item = SessionSummary> {
+        self.list.iter().map(|(_, session)| SessionSummary {
             id: session.id,
             last_use: session.last_use,
             lowest_sequence: session.window_start,
@@ -432,8 +435,8 @@ impl Sessions {
     }
 
     /// Returns [`Self::bytes`] minus the cached results of session `id`.
-    pub(crate) fn bytes_excluding(&self, id: SessionId) -> u64 {
-        self.bytes() - self.position(id).map_or(0, |position| self.list[position].1.bytes())
+    pub(crate) fn bytes_excluding_session(&self, id: SessionId) -> u64 {
+        self.bytes() - self.index_of(id).map_or(0, |position| self.list[position].1.bytes())
     }
 
     pub(crate) const fn content_hash(&self) -> u64 {
@@ -445,7 +448,7 @@ impl Sessions {
         hashes.fold(0, u64::wrapping_add)
     }
 
-    fn position(&self, id: SessionId) -> Option<usize> {
+    fn index_of(&self, id: SessionId) -> Option<usize> {
         self.list.binary_search_by_key(&id, |&(id, _)| id).ok()
     }
 

@@ -21,7 +21,7 @@ pub(crate) fn is_lease_expired(tables: &SlotTables, slot: Slot, record: &Entry) 
 
 /// Returns the prepared transactions and decisions in the slots that the group owns.
 pub(crate) fn unfinished_txns(tables: &SlotTables) -> impl Iterator<Item = Unfinished> {
-    let owned = tables.unfinished_records().filter(|(slots, ..)| tables.owns(*slots.start()));
+    let owned = tables.unfinished_txn_records().filter(|(slots, ..)| tables.owns(*slots.start()));
     owned.filter_map(|(slots, is_prepared, record)| {
         let held = is_prepared.then_some(*slots.start());
         Some(Unfinished { transaction: transaction_of(record)?, held })

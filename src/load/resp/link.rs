@@ -97,12 +97,12 @@ impl Link {
         self.pending_requests.push_back((retry.pending_request, retry.request.len()));
     }
 
-    pub(super) fn unsent(&self) -> &[u8] {
+    pub(super) fn unsent_bytes(&self) -> &[u8] {
         &self.send_buffer.unconsumed()[self.sent_bytes..]
     }
 
-    /// Marks the first `count` bytes of `unsent` as sent.
-    pub(super) const fn consume(&mut self, count: usize) {
+    /// Marks the first `count` bytes of `unsent_bytes` as sent.
+    pub(super) const fn mark_sent(&mut self, count: usize) {
         self.sent_bytes += count;
     }
 
@@ -209,8 +209,8 @@ mod tests {
                 link.enqueue(pending_write(enqueued), &[b"SET", enqueued.to_string().as_bytes()]);
                 enqueued += 1;
             }
-            let sent = link.unsent().len();
-            link.consume(sent);
+            let sent = link.unsent_bytes().len();
+            link.mark_sent(sent);
             for number in answered..enqueued {
                 replies.extend_from_slice(format!("*2\r\n:{number}\r\n$1\r\n\n\r\n").as_bytes());
             }
@@ -237,12 +237,12 @@ mod tests {
     fn reset_reports_which_requests_were_sent() {
         let mut link = Link::new("a:1".to_owned());
         (0..3).for_each(|ticket| link.enqueue(pending_write(ticket), &[b"SET"]));
-        let request_len = link.unsent().len() / 3;
-        link.consume(request_len + 1);
+        let request_len = link.unsent_bytes().len() / 3;
+        link.mark_sent(request_len + 1);
         let lost = link.reset();
         assert_eq!(lost.iter().map(|(_, sent)| *sent).collect::<Vec<_>>(), [true, true, false]);
         assert!(lost.iter().all(|(retry, _)| retry.request == b"*1\r\n$3\r\nSET\r\n"));
-        assert!(link.unsent().is_empty() && link.deadline().is_none());
+        assert!(link.unsent_bytes().is_empty() && link.deadline().is_none());
     }
 
     #[test]

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     /// A `CLUSTER SLOTS` reply from Redis 7, with addresses, node IDs and extra metadata.
-    const SAMPLE: &[u8] =
+    const SAMPLE_REPLY: &[u8] =
         b"*2\r\n*4\r\n:0\r\n:99\r\n*4\r\n$9\r\n127.0.0.1\r\n:30001\r\n$2\r\nid\r\n\
         *2\r\n$8\r\nhostname\r\n$1\r\na\r\n*4\r\n$9\r\n127.0.0.1\r\n:30004\r\n$2\r\nid\r\n*0\r\n\
         *3\r\n:100\r\n:16383\r\n*4\r\n$0\r\n\r\n:30002\r\n$2\r\nid\r\n*0\r\n";
@@ -88,8 +88,11 @@ mod tests {
         let run =
             |first, last, address: &str| SlotRange { first, last, address: address.to_owned() };
         let runs = vec![run(0, 99, "127.0.0.1:30001"), run(100, 16_383, "here:30002")];
-        assert_eq!(parse_slots(SAMPLE, "here:7000"), Ok(runs));
-        assert!((0..SAMPLE.len()).all(|end| parse_slots(&SAMPLE[..end], "here:7000").is_err()));
+        assert_eq!(parse_slots(SAMPLE_REPLY, "here:7000"), Ok(runs));
+        assert!(
+            (0..SAMPLE_REPLY.len())
+                .all(|end| parse_slots(&SAMPLE_REPLY[..end], "here:7000").is_err())
+        );
         assert!(parse_slots(b"*1\r\n*1\r\n:0\r\n", "here:7000").is_err());
     }
 

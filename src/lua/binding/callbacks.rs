@@ -32,9 +32,9 @@ pub(crate) enum NativeStatus {
     /// The function succeeded and pushed the given number of results.
     Returned(ResultCount),
     /// The function failed with a message, to which the caller's source position is added.
-    Message,
+    ErrorMessage,
     /// The error is a message about the argument with this zero-based index.
-    Argument(usize),
+    ArgumentError(usize),
     /// The function failed with an error value that is raised unchanged.
     Thrown,
 }
@@ -94,9 +94,9 @@ unsafe extern "C" fn native(
         };
         let (results, status) = match status {
             NativeStatus::Returned(ResultCount(count)) => (small(count), 0),
-            NativeStatus::Message => (1, -1),
+            NativeStatus::ErrorMessage => (1, -1),
             NativeStatus::Thrown => (1, -2),
-            NativeStatus::Argument(index) => (1, small(index + 1)),
+            NativeStatus::ArgumentError(index) => (1, small(index + 1)),
         };
         ffi::NativeCallResult { work, memory, results, status }
     }));
@@ -110,7 +110,7 @@ unsafe extern "C" fn native(
 
 extern "C" fn charge(work: u64) -> c_int {
     meter::charge(work);
-    meter::is_exhausted().into()
+    meter::is_over_limit().into()
 }
 
 extern "C" fn pace(work: u64) {
@@ -123,7 +123,7 @@ extern "C" fn pow(base: f64, exponent: f64) -> f64 {
 
 /// Formats `number` into `out`, and returns the work to charge.
 extern "C" fn print(number: f64, out: &mut [u8; 32]) -> usize {
-    number::with_formatted(number, |text| out[..text.len()].copy_from_slice(text));
+    number::with_number_text(number, |text| out[..text.len()].copy_from_slice(text));
     number::format_cost(number)
 }
 

@@ -31,7 +31,7 @@ pub(super) struct TValue {
 pub(super) union Content {
     pub(super) object: *mut Object,
     pub(super) number: f64,
-    pub(super) truth: c_int,
+    pub(super) boolean: c_int,
 }
 
 /// The type tags of `lua.h`, except full userdata, which is never created.
@@ -83,8 +83,8 @@ pub(super) struct RunLimits {
 #[repr(C)]
 pub(super) struct Outcome {
     pub(super) value: TValue,
-    pub(super) position: *mut StringHeader,
-    pub(super) ending: c_int,
+    pub(super) error_position: *mut StringHeader,
+    pub(super) exit_status: c_int,
 }
 
 /// The meter values of this thread's current or last script.

@@ -69,14 +69,14 @@ impl<'v> Heap<'v> {
     #[inline]
     pub(crate) fn set(self, table: Table<'v>, key: Value<'v>, value: Value<'v>) {
         // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
-        unsafe { ffi::sandbox_set(self.0, table.0, key.tagged(), value.tagged()) }
+        unsafe { ffi::sandbox_set(self.0, table.0, key.to_tvalue(), value.to_tvalue()) }
     }
 
     /// Sets `table[index] = value`. Aborts if the table is frozen.
     #[inline]
     pub(crate) fn set_element(self, table: Table<'v>, index: usize, value: Value<'v>) {
         // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
-        unsafe { ffi::sandbox_set_element(self.0, table.0, to_c_int(index), value.tagged()) }
+        unsafe { ffi::sandbox_set_element(self.0, table.0, to_c_int(index), value.to_tvalue()) }
     }
 
     /// Sets a table's metatable. Aborts if the table is frozen.
@@ -87,7 +87,7 @@ impl<'v> Heap<'v> {
 
     /// Keys and values in the order of `pairs`. The table must not change meanwhile, or Lua may abort.
     pub(crate) fn entries(self, table: Table<'v>) -> impl Iterator<Item = (Value<'v>, Value<'v>)> {
-        let mut entry = [Value::Nil.tagged(); 2];
+        let mut entry = [Value::Nil.to_tvalue(); 2];
         // SAFETY: a live thread and table. Lua writes both values if it finds another entry.
         std::iter::from_fn(move || unsafe {
             let has_next = ffi::sandbox_next(self.0, table.0, &mut entry) != 0;
@@ -98,19 +98,19 @@ impl<'v> Heap<'v> {
     /// Converts a value like Lua's `tostring`. Aborts for a table, which may have a script's `__tostring`.
     pub(crate) fn stringify(self, value: Value<'v>) -> LuaString<'v> {
         // SAFETY: a live thread and value. No script runs, and with the meter off nothing is collected.
-        unsafe { LuaString::new(ffi::sandbox_to_string(self.0, value.tagged())) }
+        unsafe { LuaString::new(ffi::sandbox_to_string(self.0, value.to_tvalue())) }
     }
 
     /// Pushes a return value of the running library function onto the Lua stack.
     #[inline]
     pub(crate) fn push(self, value: Value<'v>) {
         // SAFETY: a live thread and value. The stack grows as needed, and Rust holds no reference into it.
-        unsafe { ffi::sandbox_push(self.0, value.tagged()) }
+        unsafe { ffi::sandbox_push(self.0, value.to_tvalue()) }
     }
 
     pub(crate) fn root(self, value: Value<'v>) -> Root {
         // SAFETY: the Lua thread and the value are alive for `'v`.
-        Root(unsafe { ffi::sandbox_keep(self.0, value.tagged()) })
+        Root(unsafe { ffi::sandbox_keep(self.0, value.to_tvalue()) })
     }
 
     pub(crate) fn rooted_value(self, root: Root) -> Value<'v> {

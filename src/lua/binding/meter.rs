@@ -33,7 +33,7 @@ pub(crate) fn current_reading() -> ffi::MeterReading {
 
 /// Runs a library function's `work`, which may yield. The thread's Lua meter is saved while other scripts use it.
 #[inline]
-pub(crate) fn allow_pauses<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn run_suspendable<T>(work: impl FnOnce() -> T) -> T {
     sunstar_meter::with_pause_hook(&with_meter_saved, work)
 }
 

@@ -156,7 +156,8 @@ impl State {
         call(self.main, outcome.as_mut_ptr());
         // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
         unsafe {
-            let ffi::Outcome { value, position, ending } = outcome.assume_init();
+            let ffi::Outcome { value, error_position: position, exit_status: ending } =
+                outcome.assume_init();
             let error_position = (!position.is_null()).then(|| LuaString::new(position));
             let exit_status = ExitStatus::from_code(ending);
             RunOutcome { heap: self.heap(), exit_status, value: Value::read(value), error_position }
@@ -171,7 +172,7 @@ impl State {
         unsafe { ffi::sandbox_begin_generation(self.main) }
     }
 
-    /// Unroots the values of the current run, if any. With `frees`, also frees its objects immediately.
+    /// Lets the current script run's Lua values, if any, be collected. With `frees`, frees its objects immediately.
     pub(crate) fn end_generation(&mut self, frees: bool) {
         if let Some(last_old) = self.last_root_before_run.take() {
             // SAFETY: no value is borrowed. Older tables are frozen, so only the registry refers to the run's objects.

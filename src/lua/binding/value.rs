@@ -60,7 +60,7 @@ impl Value<'_> {
                 tag::TYPE_NUMBER => Self::Number(content.number),
                 tag::TYPE_TABLE => Self::Table(Table::new(content.object)),
                 tag::TYPE_NIL => Self::Nil,
-                tag::TYPE_BOOLEAN => Self::Boolean(content.truth != 0),
+                tag::TYPE_BOOLEAN => Self::Boolean(content.boolean != 0),
                 tag::TYPE_LIGHT_USERDATA => Self::Null,
                 tag::TYPE_FUNCTION => Self::Function(OpaqueObject(content.object, PhantomData)),
                 tag::TYPE_THREAD => Self::Coroutine(OpaqueObject(content.object, PhantomData)),
@@ -70,12 +70,12 @@ impl Value<'_> {
     }
 
     #[inline]
-    pub(super) fn tagged(self) -> TValue {
+    pub(super) fn to_tvalue(self) -> TValue {
         let object = |tag, object| TValue { content: Content { object }, tag };
         match self {
             Self::Nil => object(tag::TYPE_NIL, null_mut()),
             Self::Boolean(flag) => {
-                TValue { content: Content { truth: flag.into() }, tag: tag::TYPE_BOOLEAN }
+                TValue { content: Content { boolean: flag.into() }, tag: tag::TYPE_BOOLEAN }
             }
             Self::Null => object(tag::TYPE_LIGHT_USERDATA, null_mut()),
             Self::Number(number) => TValue { content: Content { number }, tag: tag::TYPE_NUMBER },
@@ -118,7 +118,7 @@ impl<'v> Table<'v> {
     #[inline]
     pub(crate) fn get(self, key: Value<'v>) -> Value<'v> {
         // SAFETY: table and key are alive, and so is what the table holds.
-        unsafe { Value::read(ffi::sandbox_get(self.0, key.tagged())) }
+        unsafe { Value::read(ffi::sandbox_get(self.0, key.to_tvalue())) }
     }
 
     /// Returns the elements from 1 up to the first nil.

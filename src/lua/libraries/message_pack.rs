@@ -139,7 +139,7 @@ struct PartialTable<'a> {
     table: Table<'a>,
     is_map: bool,
     size: usize,
-    filled: usize,
+    filled_count: usize,
     key: Value<'a>,
 }
 
@@ -148,16 +148,16 @@ impl<'a> Unpacker<'a> {
     fn unpack_value(&mut self) -> Result<Value<'a>> {
         let mut open: Vec<PartialTable> = Vec::new();
         loop {
-            let value = match open.pop_if(|last| last.filled == last.size) {
+            let value = match open.pop_if(|last| last.filled_count == last.size) {
                 Some(full) => Some(Value::Table(full.table)),
                 None => self.unpack_item(&mut open)?,
             };
             let Some(value) = value else { continue };
             let Some(parent) = open.last_mut() else { return Ok(value) };
-            parent.filled += 1;
+            parent.filled_count += 1;
             if !parent.is_map {
-                self.meter.set_element(parent.table, parent.filled, value)?;
-            } else if parent.filled % 2 == 1 {
+                self.meter.set_element(parent.table, parent.filled_count, value)?;
+            } else if parent.filled_count % 2 == 1 {
                 parent.key = value;
             } else {
                 self.meter.set_entry(parent.table, parent.key, value)?;
@@ -177,7 +177,7 @@ impl<'a> Unpacker<'a> {
         self.meter.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
         let table = self.meter.new_table()?;
-        open.push(PartialTable { table, is_map, size, filled: 0, key: Value::Nil });
+        open.push(PartialTable { table, is_map, size, filled_count: 0, key: Value::Nil });
         Ok(None)
     }
 

@@ -54,7 +54,7 @@ pub(crate) struct LibraryState<'a> {
     host: Option<&'a mut dyn Host>,
     buffers: &'a mut CallBuffers,
     /// The script's instruction limit, including all increases so far.
-    pub(crate) work_granted: u64,
+    pub(crate) instruction_limit: u64,
     /// Whether the script has selected RESP3 with `redis.setresp`.
     pub(crate) is_resp3: bool,
     pub(crate) registry: registry::Registry,
@@ -93,7 +93,7 @@ impl<'a> LibraryState<'a> {
             cost_model,
             host,
             buffers,
-            work_granted: 0,
+            instruction_limit: 0,
             is_resp3: false,
             registry: registry::Registry::default(),
             rng: math::Random::new(seed),

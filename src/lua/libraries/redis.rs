@@ -52,7 +52,7 @@ fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
         && let Some(credit) = host.take_credit()
     {
         meter::raise_limits(credit);
-        run.work_granted += credit.work;
+        run.instruction_limit += credit.work;
     }
     let value = reply::decode(args.meter, reply, run.is_resp3)?;
     let has_failed = reply.starts_with(b"-");
@@ -116,7 +116,7 @@ fn with_command<T>(
             (*word, numbers) = rest.split_at(usize::from(*size));
         }
     }
-    Ok(meter::allow_pauses(|| host(command)))
+    Ok(meter::run_suspendable(|| host(command)))
 }
 
 /// Appends the length of the number's text in one byte, and the text.
@@ -143,7 +143,7 @@ fn error_reply(_: &mut LibraryState, args: Arguments) -> Result {
 
 fn status_reply(_: &mut LibraryState, args: Arguments) -> Result {
     Ok(args.set_result(match args.values {
-        [text @ Value::String(_)] => args.meter.new_table_with("ok", *text)?,
+        [text @ Value::String(_)] => args.meter.single_field_table("ok", *text)?,
         _ => args.meter.error_reply(WRONG_ARGUMENTS)?,
     }))
 }
@@ -204,8 +204,8 @@ fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
     let bytes = args.meter.to_text(value)?.unwrap_or_default();
     args.meter.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
-    // The hashing is already charged, but it must still yield to other work.
-    meter::allow_pauses(|| {
+    // The script has already paid for the hashing, but a long input must still yield so as not to block the core.
+    meter::run_suspendable(|| {
         for chunk in bytes.chunks(64 << 10) {
             sunstar_meter::tick(chunk.len() as u64);
             digest.update(chunk);

@@ -25,7 +25,7 @@ impl Registry {
         std::mem::take(&mut self.functions).into_values()
     }
 
-    pub(crate) fn close_and_take(&mut self, name: &[u8]) -> Result<RegisteredFunction> {
+    pub(crate) fn close_and_take_function(&mut self, name: &[u8]) -> Result<RegisteredFunction> {
         self.close()
             .find(|(function, _)| function.name.as_bytes().eq_ignore_ascii_case(name))
             .ok_or_else(|| error("Function not found"))
@@ -38,7 +38,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
     }
     args.meter.charge(100, 256)?;
     let registered = match *args.values {
-        [Value::Table(table)] => parse_named(args.meter, table),
+        [Value::Table(table)] => parse_named_args(args.meter, table),
         [_] => Err(error(
             "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
         )),
@@ -46,7 +46,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
         _ => Err(error("wrong number of arguments to redis.register_function")),
     }?;
     let key = registered.0.name.as_bytes().to_ascii_lowercase();
-    shebang::check_name(&key).map_err(|text| Error::Redis(text.into()))?;
+    shebang::check_function_name(&key).map_err(|text| Error::Redis(text.into()))?;
     if run.registry.functions.insert(key, registered).is_some() {
         return Err(error("Function already exists in the library"));
     }
@@ -68,7 +68,7 @@ fn parse_positional<'v>(
     Ok((function, meter.heap.root(callback)))
 }
 
-fn parse_named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
+fn parse_named_args<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
     const BAD_KEY: &str = "named argument key given to redis.register_function is not a string";
     const BAD_NAME: &str =
         "function_name argument given to redis.register_function must be a string";

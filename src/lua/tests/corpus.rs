@@ -12,7 +12,7 @@ use crate::{Host, LimitIncrease};
 #[derive(Default)]
 struct ScriptableHost {
     fixture: MockHost,
-    credit: Option<LimitIncrease>,
+    limit_increase: Option<LimitIncrease>,
 }
 
 impl Host for ScriptableHost {
@@ -20,7 +20,7 @@ impl Host for ScriptableHost {
         let response: &[u8] = match args[0] {
             b"RAW" => args[1],
             b"CREDIT" => {
-                self.credit = Some(LimitIncrease { work: 3_000, memory: 20_000 });
+                self.limit_increase = Some(LimitIncrease { work: 3_000, memory: 20_000 });
                 b":1\r\n"
             }
             name if !(3..=8).contains(&name.len()) => b"-ERR unknown\r\n",
@@ -36,7 +36,7 @@ impl Host for ScriptableHost {
     }
 
     fn take_credit(&mut self) -> Option<LimitIncrease> {
-        self.credit.take()
+        self.limit_increase.take()
     }
 
     fn meters_all_bytes(&self) -> bool {
@@ -58,7 +58,7 @@ fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64,
     (used, format!("{reply} {calls} {used} {:?}", interpreter.last_meter_reading))
 }
 
-fn call_forms(source: &str) -> [Case; 2] {
+fn as_script_and_function(source: &str) -> [Case; 2] {
     let library = format!(
         "#!lua name=a\nredis.register_function{{function_name = 'g', callback = function() end, flags = {{'no-writes'}}}}
          redis.register_function('f', function(KEYS, ARGV) {source} end)"
@@ -87,7 +87,10 @@ fn replies_and_charges_match_released_versions() {
         for column in &mut columns {
             let mut seen = Vec::new();
             for (interpreter, limits) in column {
-                seen.extend(call_forms(source).map(|case| run_case(&case, interpreter, *limits)));
+                seen.extend(
+                    as_script_and_function(source)
+                        .map(|case| run_case(&case, interpreter, *limits)),
+                );
             }
             let all: String = seen.iter().map(|(_, shown)| &shown[..]).collect();
             write!(table, "{:9} {:.8}", seen[0].0, crate::sha1_hex(all.as_bytes())).unwrap();

@@ -2,7 +2,7 @@
 
 use super::{
     Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape_reply, eval, invocation,
-    to_reply,
+    result_to_reply,
 };
 
 /// Scripts that allocate more than `GC_LIMITS` allows but retain little. Each returns 1 if its live data is intact.
@@ -96,7 +96,7 @@ fn arguments_raise_the_limit_and_a_reply_counts() {
     let run = |source| {
         let invocation =
             Invocation { args: &[&long], reply_bytes_max: 1 << 30, ..invocation(source) };
-        to_reply(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
+        result_to_reply(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
     };
     assert!(run("return redis.call('echo', ARGV[1] .. '!')").ends_with(b"xx!\r\n"));
     let bomb = run("local t = {ARGV[1]} for i = 1, 60 do t = {t, t} end return t");

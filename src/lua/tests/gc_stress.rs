@@ -29,7 +29,7 @@ const CALLBACK_SCRIPTS: &[&str] = &[
 const STRESS_LIMITS: Limits =
     Limits { load_work: 1 << 40, memory_max: DEFAULT_LIMITS.memory_max, ..GC_LIMITS };
 
-fn gc_stress() -> Interpreter {
+fn stress_interpreter() -> Interpreter {
     let mut interpreter = Interpreter::new(STRESS_LIMITS);
     interpreter.enable_gc_stress();
     interpreter
@@ -48,7 +48,10 @@ fn chunk_name_survives_collection_during_load() {
              local chunk = load(function() calls = calls + 1 return calls == 2 and 'error(0)' or nil end, {name})
              return {{ok = select(2, pcall(chunk))}}"
         );
-        assert_eq!(run_case(&Case::script(&source), &mut gc_stress()), format!("+{shown}:1: 0|"));
+        assert_eq!(
+            run_case(&Case::script(&source), &mut stress_interpreter()),
+            format!("+{shown}:1: 0|")
+        );
     }
 }
 
@@ -61,7 +64,7 @@ fn a_function_may_drop_its_keys_and_arguments() {
         return collectgarbage('count') > 190
     end)";
     let case = Case { is_library: true, ..Case::script(source) };
-    assert_eq!(run_case(&case, &mut gc_stress()), ":1|");
+    assert_eq!(run_case(&case, &mut stress_interpreter()), ":1|");
 }
 
 fn test_cases() -> impl Iterator<Item = Case> {
@@ -69,7 +72,7 @@ fn test_cases() -> impl Iterator<Item = Case> {
 }
 
 fn compare_under_gc_stress(cases: impl Iterator<Item = Case>) {
-    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), gc_stress());
+    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), stress_interpreter());
     for case in cases {
         assert_eq!(run_case(&case, &mut stressed), run_case(&case, &mut calm), "{}", case.source);
     }

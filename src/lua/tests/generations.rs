@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::{
     Case, DEFAULT_LIMITS, Interpreter, Invocation, Limits, MockHost, Source, escape_reply,
-    invocation, to_reply,
+    invocation, result_to_reply,
 };
 
 const NEWEST_VERSION_LIMITS: Limits =
@@ -88,8 +88,9 @@ fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
                 [(&passing, &*format!(":{number}|")), (&lasting, "$7|lasting|")]
             {
                 let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
-                let reply =
-                    escape_reply(&to_reply(interpreter.run(&invocation, &mut MockHost::default())));
+                let reply = escape_reply(&result_to_reply(
+                    interpreter.run(&invocation, &mut MockHost::default()),
+                ));
                 assert_eq!(reply, expected);
             }
         }

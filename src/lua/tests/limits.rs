@@ -50,11 +50,11 @@ pub(super) const RUNAWAY_SCRIPTS: &[&str] = &[
 #[test]
 fn limits_cannot_be_caught() {
     for collects_garbage in [false, true] {
-        try_to_catch(Limits { collects_garbage, ..SMALL_LIMITS });
+        assert_limits_uncatchable(Limits { collects_garbage, ..SMALL_LIMITS });
     }
 }
 
-fn try_to_catch(limits: Limits) {
+fn assert_limits_uncatchable(limits: Limits) {
     let mut interpreter = Interpreter::new(limits);
     for catcher in [
         "pcall(f)",

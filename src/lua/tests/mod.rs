@@ -16,7 +16,7 @@ use crate::{Host, Invocation, OverLimit, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 const SMALL_LIMITS: Limits =
-    Limits { load_work: 500_000, compile_work: 500_000, memory_max: 2 << 20, ..DEFAULT_LIMITS };
+    Limits { load_work: 500_000, compile_work_max: 500_000, memory_max: 2 << 20, ..DEFAULT_LIMITS };
 
 /// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
 const GC_LIMITS: Limits = Limits { load_work: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
@@ -80,10 +80,10 @@ fn invocation(source: &str) -> Invocation<'_> {
 }
 
 fn eval(source: &str) -> String {
-    escape_reply(&to_reply(crate::run(&invocation(source), &mut MockHost::default())))
+    escape_reply(&result_to_reply(crate::run(&invocation(source), &mut MockHost::default())))
 }
 
-fn to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
+fn result_to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
     result.unwrap_or_else(|limit| crate::reply::encode_error(limit.into_text().as_bytes()))
 }
 
@@ -132,7 +132,7 @@ impl Case {
         }
         let function = self.is_library.then_some(&b"f"[..]);
         let work_max = interpreter.work_max();
-        to_reply(
+        result_to_reply(
             interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host),
         )
     }

@@ -1,7 +1,7 @@
 //! Tests that interpreters with different histories agree on replies, commands and the exact work.
 
 use expect_test::expect;
-use sunstar_meter::{Progress, Task, begin_slice};
+use sunstar_meter::{Progress, Task, begin_time_slice};
 
 use super::garbage::WASTEFUL_SCRIPTS;
 use super::limits::RUNAWAY_SCRIPTS;
@@ -39,7 +39,7 @@ fn run_and_summarize(case: &Case, interpreter: &mut Interpreter) -> String {
 }
 
 /// Asserts that reused interpreters behave like fresh ones, and returns a digest of all results.
-fn check_reuse(cases: &[Case], limits: Limits) -> String {
+fn check_interpreter_reuse(cases: &[Case], limits: Limits) -> String {
     let fresh: Vec<_> =
         cases.iter().map(|case| run_and_summarize(case, &mut Interpreter::new(limits))).collect();
     let mut used = Interpreter::new(limits);
@@ -60,10 +60,11 @@ fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
     let limits = Limits { load_work: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
-    expect!["32110227a078761bff545ef73463de634eec9c2c"].assert_eq(&check_reuse(&cases, limits));
+    expect!["32110227a078761bff545ef73463de634eec9c2c"]
+        .assert_eq(&check_interpreter_reuse(&cases, limits));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"]
-        .assert_eq(&check_reuse(&cases, SMALL_LIMITS));
+        .assert_eq(&check_interpreter_reuse(&cases, SMALL_LIMITS));
 }
 
 /// With garbage collection, the digest also covers when each collection ran and how much memory it counted.
@@ -72,7 +73,7 @@ fn earlier_runs_do_not_affect_garbage_collection() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().chain(WASTEFUL_SCRIPTS).copied().map(Case::script));
     expect!["c333e8f1dac3c061c153980ed708551cf4ee7385"]
-        .assert_eq(&check_reuse(&cases, Limits { memory_max: 256 << 10, ..GC_LIMITS }));
+        .assert_eq(&check_interpreter_reuse(&cases, Limits { memory_max: 256 << 10, ..GC_LIMITS }));
 }
 
 #[test]
@@ -80,7 +81,7 @@ fn earlier_runs_do_not_affect_os_clock() {
     let timed = |body| format!("pcall(function() {body} end) return tostring(os.clock())");
     let cases: Vec<_> = DETERMINISM_PROBES.iter().map(|body| Case::script(&timed(body))).collect();
     expect!["fb7bda6e596d2caf55be781cacc4f28dfd9e8cba"]
-        .assert_eq(&check_reuse(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
+        .assert_eq(&check_interpreter_reuse(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
 }
 
 /// Another script runs during each suspension, and changes the thread's meter and object numbering.
@@ -104,7 +105,7 @@ fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
     for case in cases {
         let (alone, source) =
             (run_and_summarize(&case, &mut Interpreter::new(limits)), case.source.clone());
-        begin_slice(1);
+        begin_time_slice(1);
         let mut progress = Task::start(move || (run_and_summarize(&case, &mut used), used));
         let sliced;
         (sliced, used) = loop {
@@ -114,7 +115,7 @@ fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
                     pauses += 1;
                     let other = eval("return tostring(redis) .. tostring({})");
                     assert_eq!(other, "$34|table: 0x00000001table: 0x00000002|");
-                    begin_slice(20_000);
+                    begin_time_slice(20_000);
                     progress = task.resume();
                 }
             }

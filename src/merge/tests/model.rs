@@ -35,7 +35,7 @@ const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(50), backlog_b
 struct Machine {
     /// The lane and index of each applied entry, in order.
     applied_order: Vec<(GroupId, Index)>,
-    /// The write numbers that each session has executed, keyed by the merged index that opened the session.
+    /// The sequence numbers of each session's executed writes, keyed by the index of the entry that opened it.
     sessions: BTreeMap<Index, BTreeSet<u64>>,
     executed_writes: Vec<WriteId>,
 }
@@ -57,11 +57,11 @@ struct Replica {
     merge: Merge,
     machine: Machine,
     latest_snapshot: (Cut, Machine),
-    /// The number of each lane's entries passed to the merge.
+    /// For each lane, the number of committed entries already passed to this replica's `Merge`.
     fed_entry_counts: BTreeMap<GroupId, usize>,
     /// The unanswered writes that were submitted to this replica.
     pending_writes: Vec<PendingWrite>,
-    /// The pending reads: start step, lane and read index.
+    /// The pending reads, each with the simulation step at which it began, its lane and its read index.
     reads: Vec<(usize, GroupId, Index)>,
     clock_skew: i64,
 }
@@ -72,7 +72,7 @@ struct PendingWrite {
     lane: GroupId,
     position: (Term, Index),
     write_id: WriteId,
-    /// Whether the write's reply depends on the state.
+    /// Whether the write returns a result, and so cannot be answered before it is applied.
     has_result: bool,
 }
 
@@ -106,7 +106,7 @@ struct EventCounts {
     elections: usize,
     snapshots_installed: usize,
     /// Writes answered before they were applied.
-    answered_early: usize,
+    answered_before_apply: usize,
 }
 
 #[test]
@@ -117,9 +117,10 @@ fn all_replicas_merge_what_the_specification_does() {
         println!("seed {seed}");
         let (events, coverage, reads) = run_simulation(seed);
         let event_counts =
-            [events.elections, events.snapshots_installed, events.answered_early, reads];
-        let CoverageCounts { duplicates, ties, lanes_added, lanes_removed } = coverage;
-        let seed_counts = [event_counts, [duplicates, ties, lanes_added, lanes_removed]].concat();
+            [events.elections, events.snapshots_installed, events.answered_before_apply, reads];
+        let CoverageCounts { duplicates, timestamp_ties, lanes_added, lanes_removed } = coverage;
+        let seed_counts =
+            [event_counts, [duplicates, timestamp_ties, lanes_added, lanes_removed]].concat();
         counts.iter_mut().zip(seed_counts).for_each(|(count, more)| *count += more);
     }
     println!("{counts:?}");
@@ -184,8 +185,8 @@ impl World {
                 let count = self.random.usize(1..6);
                 self.replicate(lane, node, count);
             }
-            300..450 => self.commit(lane, node),
-            450..600 => self.feed_committed(node),
+            300..450 => self.advance_commit(lane, node),
+            450..600 => self.feed_committed_entries(node),
             600..750 => {
                 let count = self.random.usize(1..6);
                 self.apply_merged(node, count);
@@ -226,13 +227,13 @@ impl World {
         }
     }
 
-    fn commit(&mut self, lane: GroupId, node: usize) {
+    fn advance_commit(&mut self, lane: GroupId, node: usize) {
         let logs = self.logs(lane);
         logs.advance_commit();
         logs.announce_commit(node);
     }
 
-    fn feed_committed(&mut self, node: usize) {
+    fn feed_committed_entries(&mut self, node: usize) {
         let (now, replica) = (self.clock(node), &mut self.replicas[node]);
         for (&lane, logs) in &self.lanes {
             let fed_count = replica.fed_entry_counts.entry(lane).or_default();
@@ -259,7 +260,7 @@ impl World {
         taken
     }
 
-    /// Appends an entry at the lane's leader, if the merge admits it.
+    /// Appends an entry at the lane's leader, unless `Merge::admit` rejects it.
     fn append_entry(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
         let leader = self.logs(lane).leader;
         let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
@@ -310,7 +311,7 @@ impl World {
         }
     }
 
-    /// Answers the writes without a result as soon as their position in the order is final.
+    /// Answers the writes that return no result, as soon as their order among all lanes' entries is final.
     fn answer_before_apply(&mut self, node: usize) {
         let Replica { merge, pending_writes, machine, .. } = &mut self.replicas[node];
         let lanes = &self.lanes;
@@ -323,7 +324,7 @@ impl World {
         let early = |write: &&PendingWrite| {
             !machine.applied_order.contains(&(write.lane, write.position.1))
         };
-        self.event_counts.answered_early += fixed.iter().filter(early).count();
+        self.event_counts.answered_before_apply += fixed.iter().filter(early).count();
         for PendingWrite { write_id, .. } in fixed {
             self.record_answer(write_id, Index(0));
         }
@@ -413,11 +414,11 @@ impl World {
             let written = lanes.iter().filter(|&&lane| self.append_empty_entry(lane)).count();
             for &lane in &lanes {
                 (0..NODE_COUNT).for_each(|node| self.replicate(lane, node, usize::MAX));
-                (0..NODE_COUNT).for_each(|node| self.commit(lane, node));
+                (0..NODE_COUNT).for_each(|node| self.advance_commit(lane, node));
             }
             let mut taken = 0;
             for node in 0..NODE_COUNT {
-                self.feed_committed(node);
+                self.feed_committed_entries(node);
                 taken += self.apply_merged(node, usize::MAX);
             }
             idle_rounds = if written + taken == 0 { idle_rounds + 1 } else { 0 };

@@ -56,7 +56,7 @@ fn only_committed_entries_advance_a_lane() {
     merge.appended(NOW, B, WallTime(150));
     merge.heard(NOW, B, WallTime(200));
     assert_eq!(drain_merged(&mut merge), []);
-    // B's uncommitted entry is lost with its leader, and the next leader's clock is behind.
+    // Lane B's uncommitted entry is lost when its leader fails, and the next leader assigns a lower timestamp.
     merge.committed(NOW, B, command_entry(1, 90));
     assert_eq!(drain_merged(&mut merge), [(B, 90)]);
     merge.committed(NOW, B, empty_entry(2, 100));
@@ -194,14 +194,14 @@ fn a_cut_is_consistent_across_lanes() {
     assert_eq!(cut.index, Index(2));
     assert_eq!((cut.lanes[&A].index, cut.lanes[&B].index), (Index(1), Index(1)));
     assert_eq!((&cut.lanes[&A].configuration, cut.lanes[&A].timestamp), (&members, WallTime(100)));
-    // A replica that restarts from a snapshot's merge position merges later entries and skips earlier ones.
+    // A replica that restarts from a snapshot skips the entries that the snapshot covers, and merges later ones.
     let mut restarted = Merge::new(CONFIG, cut.clone());
     restarted.committed(NOW, A, make_entry(1, 100, Content::Configuration(members)));
     restarted.committed(NOW, A, command_entry(2, 110));
     restarted.committed(NOW, B, empty_entry(2, 120));
     assert_eq!(drain_merged(&mut restarted), [(A, 110)]);
     assert!(!restarted.install(cut), "an older state is not wanted");
-    // A lagging replica jumps to a snapshot's merge position, and keeps the later entries that it has queued.
+    // A lagging replica installs a snapshot, and keeps the later entries that it has queued.
     merge.committed(NOW, A, command_entry(3, 130));
     assert!(merge.install(restarted.cut()));
     merge.committed(NOW, B, empty_entry(2, 130));
@@ -212,7 +212,7 @@ fn a_cut_is_consistent_across_lanes() {
 fn a_lane_joins_at_a_fixed_merge_position() {
     let mut merge = new_merge(&[A, B]);
     assert_eq!(merge.admit(LANE_C, 1), Err(Refusal::NoPart(LANE_C)));
-    // The empty entry of C's first leader precedes `AddLane`, so it is not merged.
+    // Lane C's first entry has a timestamp before the `AddLane` entry that adds the lane, so it is skipped.
     merge.committed(NOW, LANE_C, empty_entry(1, 1));
     merge.committed(NOW, A, make_entry(1, 100, Content::AddLane(LANE_C)));
     merge.committed(NOW, B, empty_entry(1, 120));

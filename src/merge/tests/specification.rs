@@ -1,4 +1,4 @@
-//! A reference implementation of the merge, which sorts complete logs.
+//! A reference implementation of merging the lanes' logs into one order, which simply sorts the complete logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,17 +40,17 @@ pub(super) struct ExpectedMerge {
     pub(super) coverage: CoverageCounts,
 }
 
-/// Counts of merge situations that the test must cover.
+/// Counts of the edge cases that the test must cover: retried writes, equal timestamps, added and removed lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CoverageCounts {
     pub(super) duplicates: usize,
     /// The number of command entries whose timestamp equals that of the preceding entry from another lane.
-    pub(super) ties: usize,
+    pub(super) timestamp_ties: usize,
     pub(super) lanes_added: usize,
     pub(super) lanes_removed: usize,
 }
 
-/// Merges complete logs. `first` lists the lanes that are active from the start.
+/// Computes the expected order of the lanes' complete logs. `first` lists the lanes active from the start.
 pub(super) fn reference_merge(
     logs: &BTreeMap<GroupId, &[Entry]>,
     first: &[GroupId],
@@ -73,7 +73,7 @@ pub(super) fn reference_merge(
         match &entry.content {
             Content::Commands(bytes) => {
                 let Command { write_id, .. } = Command::decode(bytes);
-                coverage.ties += usize::from(tied);
+                coverage.timestamp_ties += usize::from(tied);
                 // Skip write 0, which opens a session: a client may open several sessions, but uses only one.
                 if write_id.1 > 0 && known.insert(write_id) {
                     specified.writes.push(write_id);

@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
         remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
         check: Check::Core(|_, core| {
-            let millis = core.meters.txn_stats.oldest_hold_ms;
+            let millis = core.meters.txn_stats.oldest_prepare_ms;
             (millis > 30_000)
                 .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
         }),
@@ -26,7 +26,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
         remedy: "Keep fewer commands in flight, or add capacity.",
-        check: Check::Rate(100, "commands told to retry later", |it| {
+        check: Check::CounterRate(100, "commands told to retry later", |it| {
             it.command_stats.count_for_error("overloaded")
                 + it.command_stats.count_for_error("TRYAGAIN")
         }),
@@ -68,7 +68,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A client was closed for its buffers within the last minute",
         remedy: "Make clients read their replies, or raise `--memory`.",
-        check: Check::Rate(1, "clients closed for oversized buffers", |it| {
+        check: Check::CounterRate(1, "clients closed for oversized buffers", |it| {
             it.report.sum(|core| core.meters.dropped_clients)
         }),
     },
@@ -79,7 +79,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("10m"),
         condition: "10 connections in a minute sent malformed frames or were refused",
         remedy: "The log names their addresses. Check ports and cluster names.",
-        check: Check::Rate(10, "malformed or refused connections", |it| {
+        check: Check::CounterRate(10, "malformed or refused connections", |it| {
             it.report.sum(|core| core.meters.protocol_errors)
         }),
     },

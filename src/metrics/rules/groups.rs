@@ -6,7 +6,7 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Check, LedGroup, Rule, RuleInput, Violations, short_list, with_subject};
+use super::{Check, LedGroup, Rule, RuleInput, Violations, join_truncated, violation_for};
 use crate::report::NodeReport;
 
 /// For this many seconds after startup, a node assumes that peers it has never reached are still starting.
@@ -57,7 +57,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("0s"),
         condition: "Replicas were found to differ within the last minute",
         remedy: "Find the differing node in the logs and test its RAM.",
-        check: Check::Rate(1, "state mismatches between replicas", |it| {
+        check: Check::CounterRate(1, "state mismatches between replicas", |it| {
             it.report.sum(|core| core.status.divergences)
         }),
     },
@@ -234,7 +234,7 @@ pub const SLOTS_MOVING: Rule = Rule {
 /// A starting cluster is exempt: it has lost nothing, and must not be advised to force a quorum. The readiness rules
 /// report what it is waiting for.
 fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
-    if report.needed_replicas().any(awaits_members) {
+    if report.needed_replicas().any(is_blank_awaiting_members) {
         return Vec::new();
     }
     let is_starting =
@@ -246,8 +246,8 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     let check = |GroupInfo { id, members, .. }: &GroupInfo| {
         let down: Vec<_> = members.iter().copied().filter(is_down).collect();
         let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
-        let message = || format!("{id} has no majority without {}", short_list(&down));
-        with_subject(id, is_lost.then(message))
+        let message = || format!("{id} has no majority without {}", join_truncated(&down));
+        violation_for(id, is_lost.then(message))
     };
     // A group that owns no slots may still store slots that are migrating away.
     let owners = report.map.owning_groups();
@@ -258,13 +258,13 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     report.map.all_groups().filter(is_needed).filter_map(check).collect()
 }
 
-fn awaits_members(replica: &GroupStatus) -> bool {
+fn is_blank_awaiting_members(replica: &GroupStatus) -> bool {
     replica.leader.is_none() && replica.doubt == Some("everything") && !replica.awaits.is_empty()
 }
 
 fn leaderless_replicas(report: &NodeReport, is_empty: bool) -> Violations {
-    let replicas = report.needed_replicas().filter(|it| awaits_members(it) == is_empty);
-    replicas.filter_map(|it| with_subject(it.group, it.unready_reason())).collect()
+    let replicas = report.needed_replicas().filter(|it| is_blank_awaiting_members(it) == is_empty);
+    replicas.filter_map(|it| violation_for(it.group, it.unready_reason())).collect()
 }
 
 /// Finds replicas without a leader. For a node without replicas, checks instead whether it has lost them or cannot
@@ -300,10 +300,10 @@ fn check_catching_up(report: &NodeReport) -> Violations {
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
     let (node, entries) = (report.node, entries.iter().sum::<u64>());
     let message = || {
-        let groups = short_list(&groups);
+        let groups = join_truncated(&groups);
         format!("{node} is recovering: {entries} log entries left to apply in {groups}")
     };
-    Vec::from_iter(with_subject(node, (entries > 0).then(message)))
+    Vec::from_iter(violation_for(node, (entries > 0).then(message)))
 }
 
 /// Finds groups that are still adopting the cluster version. Applies only to a new cluster, since an upgrade must not
@@ -314,7 +314,7 @@ fn check_version_change(report: &NodeReport) -> Violations {
     let check = |it: &GroupStatus| {
         let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
         let message = || format!("group {} is changing to version {version}", it.group);
-        with_subject(it.group, waits.then(message))
+        violation_for(it.group, waits.then(message))
     };
     report.replicas().filter_map(check).collect()
 }
@@ -327,7 +327,7 @@ fn frequent_elections(input: &RuleInput<'_>) -> Violations {
             input.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
         let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));
         let message = || format!("{group} had {terms} elections in the last minute");
-        with_subject(group, (terms >= 5).then(message))
+        violation_for(group, (terms >= 5).then(message))
     };
     input.report.replicas().filter_map(check).collect()
 }
@@ -339,20 +339,21 @@ fn check_member_change(led: &LedGroup<'_>) -> Violations {
     let changes = voters != led.target_members || !outgoing.is_empty() || !voters_next.is_empty();
     let next = if voters_next.is_empty() { led.target_members } else { voters_next };
     let message = || {
-        let (from, to) = (short_list(&voters), short_list(next));
+        let (from, to) = (join_truncated(&voters), join_truncated(next));
         format!("{group} is changing its members from {from} to {to}")
     };
-    Vec::from_iter(with_subject(group, changes.then(message)))
+    Vec::from_iter(violation_for(group, changes.then(message)))
 }
 
 fn missing_replicas(led: &LedGroup<'_>) -> Violations {
-    let (group, actual, target) = (led.members.group, led.target_members.len(), led.replicas);
+    let (group, actual, target) =
+        (led.members.group, led.target_members.len(), led.target_replicas);
     let message = || {
         format!(
             "{group} has {actual} of {target} replicas; `sunstar ctl group add {group} NODE` adds one"
         )
     };
-    Vec::from_iter(with_subject(group, (actual < target && group.lane() == 0).then(message)))
+    Vec::from_iter(violation_for(group, (actual < target && group.lane() == 0).then(message)))
 }
 
 fn check_members(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>) -> Violations {

@@ -5,7 +5,7 @@ use sunstar_placement::{FIRST_EPOCH, Layout, META};
 use sunstar_reactor::GroupStatus;
 
 use super::Severity::Notice;
-use super::{Check, Rule, RuleInput, Violations, with_subject};
+use super::{Check, Rule, RuleInput, Violations, violation_for};
 use crate::report::{CoreReport, NodeReport};
 
 pub(super) const RULES: &[Rule] = &[
@@ -16,7 +16,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: None,
         condition: "A new cluster is gathering its empty slots",
         remedy: "Wait a moment.",
-        check: Check::Readiness(check_consolidation),
+        check: Check::Readiness(check_slot_consolidation),
     },
     Rule {
         name: "keys_apart",
@@ -29,7 +29,7 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn check_consolidation(report: &NodeReport) -> Violations {
+fn check_slot_consolidation(report: &NodeReport) -> Violations {
     let moves = |it: &GroupStatus| {
         let has_slots = it.group != META && it.group.lane() == 0;
         has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
@@ -37,10 +37,10 @@ fn check_consolidation(report: &NodeReport) -> Violations {
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
     let is_consolidating =
         report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
-    // Report only an empty node as unready, so that a node with keys keeps serving its clients.
+    // While a new cluster consolidates its slots, only nodes without keys are unready; the others keep serving.
     let waits = is_consolidating && report.replicas().all(|it| it.keys == 0);
     let message = || "the new cluster is gathering its slots".to_owned();
-    Vec::from_iter(with_subject(META, waits.then(message)))
+    Vec::from_iter(violation_for(META, waits.then(message)))
 }
 
 fn check_cross_group_load(
@@ -57,8 +57,11 @@ fn check_cross_group_load(
         return None;
     }
     let owners = report.keys.groups.len();
-    let fewest =
-        if fits_in_one_group(report) { 1 } else { Layout::Pinned.owners_after(&report.map)?.len() };
+    let fewest = if fits_in_one_group(report) {
+        1
+    } else {
+        Layout::Pinned.resulting_owners(&report.map)?.len()
+    };
     (fewest < owners).then(|| format!("{cross_group} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
 }
 

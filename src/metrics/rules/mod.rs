@@ -23,7 +23,9 @@ pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, 
 pub(crate) use self::nodes::{
     CORE_UNRESPONSIVE, check_redis_modes, missing_report_problem, stalled_core,
 };
-pub use self::nodes::{DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_text};
+pub use self::nodes::{
+    DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_down_message,
+};
 use crate::digest::Problem;
 use crate::monitor::LISTED_ITEMS_MAX;
 use crate::report::{CoreReport, NodeReport, PeerReport};
@@ -51,7 +53,7 @@ pub struct Rule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// An expected condition while an operator changes the cluster.
+    /// Informational: the condition is expected while an operator changes the cluster.
     #[default]
     Notice,
     /// Redundancy, speed or security is reduced, or a limit is near.
@@ -71,7 +73,7 @@ pub struct Finding {
     pub message: String,
 }
 
-/// A group as its leader reports it.
+/// The input of the membership health rules: a group's members as its leader reports them, and the intended ones.
 #[derive(Clone, Copy, Debug)]
 pub struct LedGroup<'a> {
     /// The group's actual membership.
@@ -79,7 +81,7 @@ pub struct LedGroup<'a> {
     /// The group's members according to the shard map, ascending.
     pub target_members: &'a [NodeId],
     /// The target replica count: the policy's, limited by the number of available nodes.
-    pub replicas: usize,
+    pub target_replicas: usize,
 }
 
 /// The fields of a replica in `/status` that the rules need.
@@ -116,7 +118,7 @@ pub(crate) struct RuleInput<'a> {
 /// A rule's violations, as pairs of affected object and message.
 type Violations = Vec<(String, String)>;
 
-/// The scope of a rule, and its function that returns a message for each violation.
+/// The kind of object that a health rule checks, with the function that describes each violation.
 #[derive(Debug)]
 enum Check {
     /// A check that needs no history, and whose violation makes the node unready at once.
@@ -132,14 +134,14 @@ enum Check {
     Leader(fn(&RuleInput<'_>, &GroupStatus) -> Option<String>),
     Members(fn(&LedGroup<'_>) -> Violations),
     /// A check of a counter's increase over the last minute: `(threshold, event name, counter getter)`.
-    Rate(u64, &'static str, fn(&Sample) -> u64),
+    CounterRate(u64, &'static str, fn(&Sample) -> u64),
     /// A rule that fires when a core or node sends no status report. It has no check function.
     MissingReport,
     /// A rule that compares all nodes' summaries, so it runs only when an overview is requested.
     CrossNode,
 }
 
-/// Every rule, causes before their effects.
+/// Iterates over all health rules, with those for root causes before those for their symptoms.
 pub fn all_rules() -> impl Iterator<Item = &'static Rule> {
     [
         nodes::RULES,
@@ -157,23 +159,23 @@ pub fn all_rules() -> impl Iterator<Item = &'static Rule> {
 /// Applies the rules about a group's members.
 pub fn check_group(group: &LedGroup<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
-        Check::Members(check) => rule.findings(check(group)),
+        Check::Members(check) => rule.to_findings(check(group)),
         _ => Vec::new(),
     };
     all_rules().flat_map(apply).collect()
 }
 
-/// Applies the rules about one replica on `node`.
+/// Evaluates the per-replica health rules for one replica on `node`, and returns the violations.
 pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
-        Check::Replica(check) => rule.findings(replica.run_check(node, check)),
+        Check::Replica(check) => rule.to_findings(replica.run_check(node, check)),
         _ => Vec::new(),
     };
     all_rules().flat_map(apply).collect()
 }
 
 /// Whether [`check_group`] applies the rule with this name.
-pub fn is_about_members(name: &str) -> bool {
+pub fn is_membership_rule(name: &str) -> bool {
     all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
 }
 
@@ -183,7 +185,7 @@ pub fn is_status_rule(name: &str) -> bool {
     all_rules().any(|rule| rule.name == name && shows(rule))
 }
 
-/// Whether the subject of the rule with this name is another node.
+/// Whether the health rule `name` reports problems with a peer rather than with this node.
 pub(crate) fn is_about_peer(name: &str) -> bool {
     all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Peer(_)))
 }
@@ -222,43 +224,43 @@ impl Rule {
         }
     }
 
-    pub(crate) fn apply(&self, input: &RuleInput<'_>) -> Vec<Finding> {
+    pub(crate) fn evaluate(&self, input: &RuleInput<'_>) -> Vec<Finding> {
         let RuleInput { node, report, .. } = *input;
         match self.check {
-            Check::Readiness(check) => self.findings(check(report)),
-            Check::Cluster(check) => self.findings(check(input)),
-            Check::Node(check) => self.findings(with_subject(node, check(input))),
-            Check::Core(check) => self.findings(report.cores.iter().filter_map(|core| {
+            Check::Readiness(check) => self.to_findings(check(report)),
+            Check::Cluster(check) => self.to_findings(check(input)),
+            Check::Node(check) => self.to_findings(violation_for(node, check(input))),
+            Check::Core(check) => self.to_findings(report.cores.iter().filter_map(|core| {
                 let (message, core) = (check(input, core)?, core.status.core.0);
                 Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
             })),
-            Check::Peer(check) => self.findings(
-                report.peers.iter().filter_map(|it| with_subject(it.node, check(input, it))),
+            Check::Peer(check) => self.to_findings(
+                report.peers.iter().filter_map(|it| violation_for(it.node, check(input, it))),
             ),
-            Check::Replica(check) => self.findings(
+            Check::Replica(check) => self.to_findings(
                 report.replicas().filter_map(|it| Replica::from_status(it).run_check(node, check)),
             ),
-            Check::Leader(check) => self.findings(
-                report.led_groups().filter_map(|(_, it)| with_subject(it.group, check(input, it))),
+            Check::Leader(check) => self.to_findings(
+                report.led_groups().filter_map(|(_, it)| violation_for(it.group, check(input, it))),
             ),
-            Check::Members(check) => self.findings(led_groups(report).flat_map(|it| check(&it))),
-            Check::Rate(min, event, counter) => {
+            Check::Members(check) => self.to_findings(led_groups(report).flat_map(|it| check(&it))),
+            Check::CounterRate(min, event, counter) => {
                 let count = input.last_minute.increase(counter);
                 let message = || format!("{node}: {event} in the last minute: {count}");
-                self.findings(with_subject(node, (count >= min).then(message)))
+                self.to_findings(violation_for(node, (count >= min).then(message)))
             }
             Check::MissingReport | Check::CrossNode => Vec::new(),
         }
     }
 
-    fn findings(&self, found: impl IntoIterator<Item = (String, String)>) -> Vec<Finding> {
+    fn to_findings(&self, found: impl IntoIterator<Item = (String, String)>) -> Vec<Finding> {
         let finding = |(subject, message)| Finding { rule: self.name, subject, message };
         found.into_iter().map(finding).collect()
     }
 }
 
 impl Finding {
-    /// Converts the finding into a `Problem` without reporting nodes.
+    /// Converts this health rule violation into a `Problem`, leaving its list of reporting nodes empty.
     pub fn to_problem(&self) -> Problem {
         let rule = all_rules().find(|rule| rule.name == self.rule);
         Problem {
@@ -305,19 +307,19 @@ fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
         report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
     let default = if has_policy { 1 } else { DEFAULT_REPLICAS };
     let wanted = report.outlook.as_ref().map_or(default, |it| it.policy.replicas.into());
-    let replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
+    let target_replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led_groups().filter_map(move |(members, _)| {
         let target_members = &report.map.group(members.group)?.members;
-        Some(LedGroup { members, target_members, replicas })
+        Some(LedGroup { members, target_members, target_replicas })
     })
 }
 
-fn with_subject(subject: impl Display, message: Option<String>) -> Option<(String, String)> {
+fn violation_for(subject: impl Display, message: Option<String>) -> Option<(String, String)> {
     message.map(|message| (subject.to_string(), message))
 }
 
 /// Joins the first few `items` with commas, as in command-line arguments, and counts the rest.
-pub(crate) fn short_list(items: &[impl Display]) -> String {
+pub(crate) fn join_truncated(items: &[impl Display]) -> String {
     let names: Vec<String> = items.iter().take(LISTED_ITEMS_MAX).map(ToString::to_string).collect();
     match items.len() - names.len() {
         0 => names.join(","),

@@ -7,7 +7,7 @@ use sunstar_peering::clocks_apart;
 use sunstar_placement::ShardMap;
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Check, Finding, Rule, RuleInput, Violations, short_list, with_subject};
+use super::{Check, Finding, Rule, RuleInput, Violations, join_truncated, violation_for};
 use crate::digest::{Problem, RedisListener};
 use crate::report::{PeerReport, REMOVED_MESSAGE};
 
@@ -119,7 +119,7 @@ fn pending_upgrade(input: &RuleInput<'_>) -> Option<String> {
     let peers = |predicate: &dyn Fn(&PeerReport) -> bool| {
         let nodes: Vec<_> =
             report.peers.iter().filter(|it| predicate(it)).map(|it| it.node).collect();
-        (!nodes.is_empty()).then(|| short_list(&nodes))
+        (!nodes.is_empty()).then(|| join_truncated(&nodes))
     };
     let too_old = peers(&|it| it.knows.is_some_and(|supported| supported < used));
     if used == known && too_old.is_none() {
@@ -149,7 +149,7 @@ pub const NODE_REMOVED: Rule = Rule {
     remedy: "Stop it and remove it from `--admin-addr` and the scrape targets.",
     check: Check::Readiness(|it| {
         let message = || format!("{} {REMOVED_MESSAGE}", it.node);
-        Vec::from_iter(with_subject(it.node, it.removed.then(message)))
+        Vec::from_iter(violation_for(it.node, it.removed.then(message)))
     }),
 };
 
@@ -191,12 +191,13 @@ pub const DRAINED_NODE_DOWN: Rule = Rule {
     condition: "A node that was drained is unreachable",
     remedy: "No data depends on it. If it is gone for good, run `sunstar ctl decommission`.",
     check: Check::Peer(|facts, peer| {
-        (!peer.up && is_drained(&facts.report.map, peer.node)).then(|| drained_text(peer.node))
+        (!peer.up && is_drained(&facts.report.map, peer.node))
+            .then(|| drained_down_message(peer.node))
     }),
 };
 
 /// The message of [`DRAINED_NODE_DOWN`].
-pub fn drained_text(node: NodeId) -> String {
+pub fn drained_down_message(node: NodeId) -> String {
     format!("{node} is drained and down")
 }
 
@@ -253,7 +254,8 @@ pub(crate) fn check_redis_modes<'a>(
         modes.entry(mode).or_default().push(node);
     }
     let odd = modes.values().min_by_key(|nodes| nodes.len()).filter(|_| modes.len() > 1)?;
-    let parts = modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", short_list(nodes)));
+    let parts =
+        modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", join_truncated(nodes)));
     let parts: Vec<_> = parts.collect();
     let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
     Some(REDIS_MODES_DIFFER.new_problem(reporter, &odd[0].to_string(), &message))

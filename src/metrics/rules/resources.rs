@@ -1,7 +1,7 @@
 //! Rules about a node's disk, memory, CPUs and file descriptors.
 
 use super::Severity::{Critical, Warning};
-use super::{Check, Rule, RuleInput, with_subject};
+use super::{Check, Rule, RuleInput, violation_for};
 use crate::sample::DiskSpace;
 
 const DISK_FULL: &str =
@@ -20,7 +20,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Free space on the volume of the data directory.",
         check: Check::Readiness(|report| {
             let is_full = report.cores.iter().any(|core| core.status.disk_full);
-            Vec::from_iter(with_subject(report.node, is_full.then(|| DISK_FULL.to_owned())))
+            Vec::from_iter(violation_for(report.node, is_full.then(|| DISK_FULL.to_owned())))
         }),
     },
     Rule {

@@ -3,7 +3,7 @@
 use super::Severity::{Critical, Warning};
 use super::{Check, Rule, RuleInput};
 
-const DAY_S: u64 = 24 * 60 * 60;
+const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
@@ -38,7 +38,8 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The node's certificate or one of its authorities expires within 14 days",
         remedy: "Replace the certificate and send SIGHUP.",
         check: Check::Node(|facts| {
-            let (node, days) = (facts.node, certificate_seconds_left(facts)?.div_ceil(DAY_S));
+            let (node, days) =
+                (facts.node, certificate_seconds_left(facts)?.div_ceil(SECONDS_PER_DAY));
             let unit = if days == 1 { "day" } else { "days" };
             (1..=14)
                 .contains(&days)
@@ -52,7 +53,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 logins failed within a minute",
         remedy: "Look for an outdated password, or for somebody guessing.",
-        check: Check::Rate(10, "failed logins", |it| it.report.security.failed_logins),
+        check: Check::CounterRate(10, "failed logins", |it| it.report.security.failed_logins),
     },
     Rule {
         name: "commands_denied",
@@ -61,7 +62,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 commands were denied within a minute",
         remedy: "Compare the user's rights with what the application does.",
-        check: Check::Rate(10, "commands denied", |it| it.report.security.denied_commands),
+        check: Check::CounterRate(10, "commands denied", |it| it.report.security.denied_commands),
     },
     Rule {
         name: "handshakes_failing",
@@ -70,7 +71,9 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 TLS handshakes failed within a minute",
         remedy: "Check the certificates and authorities on both sides.",
-        check: Check::Rate(10, "failed TLS handshakes", |it| it.report.security.failed_handshakes),
+        check: Check::CounterRate(10, "failed TLS handshakes", |it| {
+            it.report.security.failed_handshakes
+        }),
     },
 ];
 

@@ -3,7 +3,7 @@
 use sunstar_placement::PlanStatus;
 
 use super::Severity::{Notice, Warning};
-use super::{Check, Rule, RuleInput, Violations, with_subject};
+use super::{Check, Rule, RuleInput, Violations, violation_for};
 use crate::supervision::zone_loss_text;
 
 pub(super) const RULES: &[Rule] = &[
@@ -35,7 +35,7 @@ pub(super) const RULES: &[Rule] = &[
         check: Check::Cluster(|facts| {
             check_master_status(facts, |_, it| {
                 let message = || "the cluster repairs and balances nothing".to_owned();
-                Vec::from_iter(with_subject("", it.policy.is_paused.then(message)))
+                Vec::from_iter(violation_for("", it.policy.is_paused.then(message)))
             })
         }),
     },
@@ -65,7 +65,7 @@ fn check_master_status(
 /// Finds zones whose loss would stop a group. Skipped with fewer than three zones or one replica, where that is
 /// unavoidable; `ctl health` and the status page still show it. Down nodes have their own rule.
 fn indispensable_zones(input: &RuleInput<'_>, plan_status: &PlanStatus) -> Violations {
-    let mut zones = plan_status.policy.zone_exposures(&input.report.map, &[]);
+    let mut zones = plan_status.policy.zone_loss_impacts(&input.report.map, &[]);
     let can_be_mended = zones.len() >= 3 && plan_status.policy.replicas > 1;
     zones.retain(|zone| can_be_mended && !zone.stops.is_empty());
     zones.iter().map(|zone| (zone.zone.clone(), zone_loss_text(zone))).collect()
@@ -73,5 +73,5 @@ fn indispensable_zones(input: &RuleInput<'_>, plan_status: &PlanStatus) -> Viola
 
 fn missing_backups(plan_status: &PlanStatus) -> Violations {
     let problems = &plan_status.backups.troubles;
-    Vec::from_iter(with_subject("", (!problems.is_empty()).then(|| problems.join("; "))))
+    Vec::from_iter(violation_for("", (!problems.is_empty()).then(|| problems.join("; "))))
 }

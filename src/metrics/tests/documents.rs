@@ -35,7 +35,7 @@ fn alert_file_matches_the_rules() {
 #[test]
 fn the_dashboard_uses_only_metrics_that_exist() {
     let known: BTreeSet<_> =
-        METRIC_SECTIONS.iter().flat_map(|(_, it)| *it).map(exposed_name).collect();
+        METRIC_SECTIONS.iter().flat_map(|(_, it)| *it).map(prometheus_name).collect();
     let dashboard =
         std::fs::read_to_string(repository_path("tools/monitoring/dashboard.json")).unwrap();
     let words = dashboard.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
@@ -58,13 +58,13 @@ fn repository_path(file: &str) -> String {
     format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn exposed_name(family: &MetricFamily) -> String {
+fn prometheus_name(family: &MetricFamily) -> String {
     [family.name, if matches!(family.kind, MetricType::Counter) { "_total" } else { "" }].concat()
 }
 
 fn metric_row(family: &MetricFamily) -> String {
     let labels: Vec<_> = family.source.labels().iter().map(|it| format!("`{it}`")).collect();
-    let (name, kind) = (exposed_name(family), family.kind.as_str());
+    let (name, kind) = (prometheus_name(family), family.kind.as_str());
     format!("| `{name}` | {kind} | {} | {} |\n", labels.join(", "), family.help)
 }
 

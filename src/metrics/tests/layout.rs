@@ -5,14 +5,14 @@ use sunstar_base::Micros;
 use super::{healthy_report, run_monitor, test_map};
 use crate::keys::node_load;
 use crate::sample::SampleSpan;
-use crate::{HostStats, KeysReport, Sample};
+use crate::{HostStats, KeyPlacementReport, Sample};
 
 #[test]
 fn cross_group_load_triggers_advice_to_use_fewer_groups() {
     let is_advised = |nodes, groups, per_sample| {
         let digests = run_monitor(30, |Sample { report, .. }, number| {
             report.map = test_map(nodes, groups);
-            report.keys = KeysReport::new(&report.map, None, None);
+            report.keys = KeyPlacementReport::new(&report.map, None, None);
             report.cores[0].meters.txn_stats.committed = number * per_sample;
         });
         digests[29].problem_counts.contains_key("keys_apart")
@@ -28,7 +28,7 @@ fn idle_cpus_are_spare_only_within_the_quota() {
         let later = HostStats { cpu_time, cpu_quota, idle_time, ..HostStats::default() };
         let [from, to] =
             &[HostStats::default(), later].map(|host| Sample::new(healthy_report(), host));
-        node_load(&SampleSpan { from, to, length: Micros::from_secs(2) }).spare_cpu
+        node_load(&SampleSpan { from, to, duration: Micros::from_secs(2) }).spare_cpu
     };
     assert_eq!([spare(None), spare(Some(2))], [10_000_000, 500_000]);
 }

@@ -60,7 +60,7 @@ fn healthy_report() -> NodeReport {
         refused: Vec::new(),
         version_at_hand: ClusterVersion::NEWEST,
         map: test_map(3, 1),
-        keys: crate::KeysReport::default(),
+        keys: crate::KeyPlacementReport::default(),
         awaits_gathering: false,
         redirects_redis: false,
         security: SecurityReport::default(),

@@ -22,7 +22,7 @@ fn busy_digest(samples: u64) -> HealthDigest {
 
 fn overview_json(own: HealthDigest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
     let survey = ClusterHealth {
-        plan_status: None,
+        master_response: None,
         node: NodeId(1),
         cluster: ClusterId(7),
         wall_time: WallTime(own.at_ms * 1_000),
@@ -102,7 +102,7 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     let mut digests = run_monitor(3, |it, n| {
         let cross = &mut it.report.cores[0].meters.txn_stats;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
-        (cross.prepared_slots, cross.oldest_hold_ms) = (4, 1_500);
+        (cross.prepared_slots, cross.oldest_prepare_ms) = (4, 1_500);
     });
     let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);

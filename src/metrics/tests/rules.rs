@@ -60,7 +60,7 @@ fn rules_trigger_at_their_thresholds() {
             first_replica(it).arriving = (100 - n * rate).try_into().unwrap();
         }),
         ("slot_held", 30_000, 30_500, |it, _, millis| {
-            it.report.cores[0].meters.txn_stats.oldest_hold_ms = millis;
+            it.report.cores[0].meters.txn_stats.oldest_prepare_ms = millis;
         }),
         ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
         ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
@@ -89,9 +89,9 @@ fn drained_down_node_gets_no_advice_to_start_it() {
 
 #[test]
 fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
-    // g1 on n1,n2,n3 owns all slots, and g2 is on n1,n4,n5.
+    // Group 1, on nodes 1, 2 and 3, owns all slots. Group 2, on nodes 1, 4 and 5, owns none.
     let mut parts = test_map(5, 2).to_parts();
-    parts.ranges = vec![(0, 16_383, GroupId(1))];
+    parts.slot_ranges = vec![(0, 16_383, GroupId(1))];
     parts.groups[1] = GroupInfo::new(GroupId(2), [1, 4, 5].map(NodeId).to_vec(), NodeId(1), 1);
     let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
     let problems = |arriving: u16, slots, catching_up, is_cut_off: bool| {

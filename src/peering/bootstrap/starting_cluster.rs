@@ -13,7 +13,7 @@ pub struct NewCluster {
     /// The number of groups.
     pub groups: u32,
     /// The random half of the cluster ID; `None` to allow a downgrade to a release that derives the ID from settings.
-    pub random: Option<u32>,
+    pub random_id_bits: Option<u32>,
 }
 
 /// The cluster in which a node starts.
@@ -22,7 +22,7 @@ pub struct NewCluster {
 pub struct StartingCluster {
     /// The cluster's identity.
     pub cluster: ClusterId,
-    /// The node's founding settings, with the founders' hash for the cluster's actual number of lanes.
+    /// The settings for creating the cluster, with their hash computed for its actual number of Raft logs per group.
     pub founding_config: FoundingConfig,
     /// The number of initial groups; 0 if this data directory must bootstrap none of them.
     pub groups: u32,
@@ -35,16 +35,18 @@ impl Bootstrap {
     ///
     /// # Errors
     /// If that map cannot be read, or the first nodes cannot have the cluster's groups and lanes.
-    pub fn cluster<E: ToString>(
+    pub fn starting_cluster<E: ToString>(
         &self,
         origin: StartMode,
-        NewCluster { nodes, groups, random }: NewCluster,
+        NewCluster { nodes, groups, random_id_bits }: NewCluster,
         decode: impl FnOnce(&[u8]) -> Result<ShardMap, E>,
     ) -> Result<StartingCluster, String> {
         let founders = self.founding_config.founders;
         let cluster = match origin {
-            StartMode::Founder => random
-                .map_or(founders.derived_id(groups), |random| founders.random_id(groups, random)),
+            StartMode::Founder => random_id_bits
+                .map_or(founders.derived_id(groups), |random_id_bits| {
+                    founders.random_id(groups, random_id_bits)
+                }),
             StartMode::FirstStart(cluster) | StartMode::Member(cluster, _) => cluster,
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");

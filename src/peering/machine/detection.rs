@@ -8,7 +8,7 @@ use sunstar_base::{CoreId, Incarnation, NodeId, Time, WallTime};
 use sunstar_wire::frame::{Frame, FrameKind};
 use sunstar_wire::handshake::{PeerHelloReply, Ping};
 
-use super::{PeerNode, Peering, Role};
+use super::{PeerNode, Peering, SocketRole};
 use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
 use crate::incarnations::IncarnationRecord;
@@ -23,18 +23,18 @@ impl<S: Copy + Ord> Peering<S> {
                 let ReachedNode { node, incarnation, smp, .. } = reached;
                 let peer = PeerNode {
                     up: true,
-                    dormant: false,
+                    is_unmonitored: false,
                     up_at: now,
-                    lost_at: now,
+                    down_since: now,
                     incarnation,
                     smp,
                     resp_address,
                     plain_address,
-                    clock: None,
+                    clock_offset: None,
                     round_trip: None,
                     down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
                 };
-                if self.nodes.insert(node, peer).is_some_and(|before| before.dormant) {
+                if self.nodes.insert(node, peer).is_some_and(|before| before.is_unmonitored) {
                     // An unmonitored node may have restarted unnoticed, so report it down first.
                     self.outputs.push_back(Output::NodeDown(node));
                 }
@@ -43,27 +43,27 @@ impl<S: Copy + Ord> Peering<S> {
             }
             PeerEvent::Down(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
-                    (peer.up, peer.dormant, peer.round_trip) = (false, false, None);
-                    (peer.lost_at, peer.down_count) = (now, peer.down_count + 1);
+                    (peer.up, peer.is_unmonitored, peer.round_trip) = (false, false, None);
+                    (peer.down_since, peer.down_count) = (now, peer.down_count + 1);
                 }
-                self.digests.cancel(node);
+                self.digests.cancel_request(node);
                 self.mark_used(now, node);
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
-            PeerEvent::Dormant(node) => {
+            PeerEvent::Unmonitored(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
-                    (peer.dormant, peer.clock, peer.round_trip) = (true, None, None);
+                    (peer.is_unmonitored, peer.clock_offset, peer.round_trip) = (true, None, None);
                 }
-                self.digests.cancel(node);
+                self.digests.cancel_request(node);
             }
             PeerEvent::MonitoringReleased(_) | PeerEvent::MonitoringNeeded(_)
                 if self.settings.core != CoreId(0) => {}
             PeerEvent::MonitoringReleased(node) => self.release_monitoring(now, node),
             PeerEvent::MonitoringNeeded(node) => self.resume_monitoring(now, node),
-            // Close the node's inbound connections, so that it must present its incarnation again.
-            PeerEvent::Replaced(node) => {
-                let is_from_node = |role: Role| role.inbound_node() == Some(node);
+            // Close the replaced node's inbound connections, so that a new handshake checks its data directory ID.
+            PeerEvent::IncarnationReplaced(node) => {
+                let is_from_node = |role: SocketRole| role.inbound_node() == Some(node);
                 self.close_all(now, is_from_node, || Ending::Superseded);
             }
         }
@@ -80,7 +80,7 @@ impl<S: Copy + Ord> Peering<S> {
         incarnation: Incarnation,
         store: &mut dyn Storage,
     ) -> Result<(), NoSpace> {
-        if self.registry.replace(wall.0 / 1_000_000, node, incarnation, store)? {
+        if self.incarnation_store.replace(wall.0 / 1_000_000, node, incarnation, store)? {
             self.node_replaced(now, node);
         }
         Ok(())
@@ -131,14 +131,14 @@ impl<S: Copy + Ord> Peering<S> {
             self.check_cluster_of(node, reply.cluster);
         }
         self.check_hello_reply(node, &reply)?;
-        let admitted = self.registry.admit(now, node, incarnation, store);
+        let admitted = self.incarnation_store.admit(now, node, incarnation, store);
         admitted.map_err(|error| Ending::Refused(error.to_string()))?;
-        self.roles.insert(socket, Role::Answered(DialPurpose::Detector(node)));
+        self.socket_roles.insert(socket, SocketRole::Answered(DialPurpose::Detector(node)));
         self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
-        let is_first = self.incarnations().is_first(node);
+        let is_first_incarnation = self.incarnations().is_first(node);
         let addresses = [reply.resp_address, reply.plain_address];
-        let reached = ReachedNode { node, incarnation, is_first, smp };
+        let reached = ReachedNode { node, incarnation, is_first_incarnation, smp };
         self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         Ok(())
     }
@@ -153,7 +153,7 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Storage,
     ) -> Result<(), Ending> {
         let Ping { number, replaced, wants_digest, .. } = parse_ping(FrameKind::Ping, frame)?;
-        if self.clones.record_ping(from, socket) {
+        if self.clone_detector.record_ping(from, socket) {
             tracing::error!(
                 node = %from,
                 "two processes run as this node, on copies of one data directory, and writes can be lost: stop the copy"
@@ -169,7 +169,7 @@ impl<S: Copy + Ord> Peering<S> {
                     tracing::warn!(%from, incarnation = %replacement.incarnation, "this node was replaced");
                 }
             } else if self.nodes.contains_key(&replacement.node)
-                && self.registry.merge(&replacement, store)
+                && self.incarnation_store.merge(&replacement, store)
             {
                 self.node_replaced(now, replacement.node);
             }
@@ -192,7 +192,7 @@ impl<S: Copy + Ord> Peering<S> {
         peer.round_trip = Some(detector.round_trip_min(now, pong.number));
         if let Some(round_trip) = detector.round_trip(now, pong.number) {
             let newer = ClockOffset::from_round_trip(pong.clock, wall, round_trip);
-            peer.clock = Some(peer.clock.map_or(newer, |known| known.refine(newer)));
+            peer.clock_offset = Some(peer.clock_offset.map_or(newer, |known| known.refine(newer)));
         }
         Ok(())
     }
@@ -201,10 +201,10 @@ impl<S: Copy + Ord> Peering<S> {
         let Some(detector) = self.detectors.get_mut(&node) else { return };
         // A node also counts as up without a connection while it is unmonitored or being redialled.
         if detector.mark_down(now)
-            || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.dormant)
+            || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.is_unmonitored)
         {
             tracing::info!(%node, "node down");
-            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::NodeDown);
+            self.close_all(now, |role| role == SocketRole::DetectorIn(node), || Ending::NodeDown);
             self.broadcast_event(now, PeerEvent::Down(node));
         }
     }
@@ -213,22 +213,23 @@ impl<S: Copy + Ord> Peering<S> {
         let IncarnationRecord { incarnation, generation } =
             self.incarnations().known(node).expect("just stored");
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
-        if self.is_dormant(node) {
+        if self.is_unmonitored(node) {
             self.mark_used(now, node);
             self.broadcast_event(now, PeerEvent::Down(node));
         }
         if let Some(detector) = self.detectors.get_mut(&node) {
             detector.reset_backoff();
         }
-        self.broadcast_event(now, PeerEvent::Replaced(node));
+        self.broadcast_event(now, PeerEvent::IncarnationReplaced(node));
         let Some(peer) = self.nodes.get(&node).filter(|peer| peer.up) else { return };
         if peer.incarnation == incarnation {
-            // The incarnation was mistaken for the node's first one, so announce it again as a replacement.
-            let reached = ReachedNode { node, incarnation, is_first: false, smp: peer.smp };
+            // This data directory was mistaken for the node's original one, so announce the node again as replaced.
+            let reached =
+                ReachedNode { node, incarnation, is_first_incarnation: false, smp: peer.smp };
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
             self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
-            let detector = Role::Answered(DialPurpose::Detector(node));
+            let detector = SocketRole::Answered(DialPurpose::Detector(node));
             self.close_all(now, |role| role == detector, || Ending::Superseded);
         }
     }

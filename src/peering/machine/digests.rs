@@ -22,9 +22,9 @@ const CACHE_TTL_PER_NODE: Micros = Micros::from_millis(50);
 pub(super) struct StatusDigests {
     /// This node's status digest, which is sent to other nodes on request.
     pub(super) own_digest: Vec<u8>,
-    /// The nodes whose digests are awaited, with the number of the ping that asked, once it is sent.
-    pending: VecMap<NodeId, Option<u64>>,
-    /// The last answer of each node, and when it came.
+    /// The nodes whose status summaries are awaited, each with the number of the requesting ping once that is sent.
+    pending_requests: VecMap<NodeId, Option<u64>>,
+    /// The last status summary received from each node, with its arrival time.
     received: VecMap<NodeId, (Time, Arc<[u8]>)>,
 }
 
@@ -36,20 +36,20 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// On core 0: starts fetching the missing or stale status digests. Unmonitored nodes are connected to for a while.
-    pub fn request_digests(&mut self, now: Time) {
+    pub fn request_status_digests(&mut self, now: Time) {
         let kept = Micros(CACHE_TTL.0 + CACHE_TTL_PER_NODE.0 * self.nodes.len() as u64);
         let up = self.nodes.iter().filter(|(_, peer)| peer.up);
         for node in up.map(|(&node, _)| node).collect::<Vec<_>>() {
             self.mark_used(now, node);
             if self.digests.received.get(&node).is_none_or(|(at, _)| now.since(*at) >= kept) {
-                self.digests.pending.entry(node).or_default();
+                self.digests.pending_requests.entry(node).or_default();
             }
         }
     }
 
     /// Whether a status summary requested from another node has yet to arrive.
     pub fn awaits_digests(&self) -> bool {
-        !self.digests.pending.is_empty()
+        !self.digests.pending_requests.is_empty()
     }
 
     /// Returns the last status summary of `node`, even if it is down now. Empty if it answered without one.
@@ -59,25 +59,27 @@ impl<S: Copy + Ord> Peering<S> {
 }
 
 impl StatusDigests {
-    /// Whether the ping with this `number` is to ask for a digest.
+    /// Whether ping `number` should ask `node` for its status summary.
     pub(super) fn should_request(&mut self, node: NodeId, number: u64) -> bool {
-        self.pending.get_mut(&node).is_some_and(|ping| *ping.get_or_insert(number) == number)
+        self.pending_requests
+            .get_mut(&node)
+            .is_some_and(|ping| *ping.get_or_insert(number) == number)
     }
 
     pub(super) fn record_reply(&mut self, now: Time, node: NodeId, number: u64, digest: Vec<u8>) {
-        if self.pending.get(&node) == Some(&Some(number)) {
-            self.pending.remove(&node);
+        if self.pending_requests.get(&node) == Some(&Some(number)) {
+            self.pending_requests.remove(&node);
             self.received.insert(node, (now, digest.into()));
         }
     }
 
     /// Cancels the pending digest request to `node`, whose connection has closed.
-    pub(super) fn cancel(&mut self, node: NodeId) {
-        self.pending.remove(&node);
+    pub(super) fn cancel_request(&mut self, node: NodeId) {
+        self.pending_requests.remove(&node);
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
-        self.cancel(node);
+        self.cancel_request(node);
         self.received.remove(&node);
     }
 }

@@ -24,7 +24,7 @@ const IDLE_TIMEOUTS: u64 = 3;
 
 /// The nodes that this core monitors only on demand. Each is in either `last_used` or `released_nodes`.
 #[derive(Debug, Default)]
-pub(super) struct Dormancy {
+pub(super) struct OnDemandMonitoring {
     /// When each node that is still monitored was last used.
     last_used: VecMap<NodeId, Time>,
     /// The nodes to which this core has closed its links, as it has reported to core 0.
@@ -36,10 +36,10 @@ pub(super) struct Dormancy {
 impl<S: Copy + Ord> Peering<S> {
     /// Sets the nodes that need monitoring only while this core sends to them. Initially there are none.
     pub fn set_unwatched_nodes(&mut self, now: Time, strangers: &BTreeSet<NodeId>) {
-        for node in &self.dormancy.released_nodes - strangers {
+        for node in &self.on_demand_monitoring.released_nodes - strangers {
             self.mark_used(now, node);
         }
-        let Dormancy { last_used, released_nodes, .. } = &mut self.dormancy;
+        let OnDemandMonitoring { last_used, released_nodes, .. } = &mut self.on_demand_monitoring;
         last_used.retain(|node, _| strangers.contains(node));
         for &node in strangers.difference(released_nodes) {
             last_used.entry(node).or_insert(now);
@@ -48,10 +48,10 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Records a use of `node`, which resumes or extends its monitoring if that is on demand.
     pub(super) fn mark_used(&mut self, now: Time, node: NodeId) {
-        if let Some(at) = self.dormancy.last_used.get_mut(&node) {
+        if let Some(at) = self.on_demand_monitoring.last_used.get_mut(&node) {
             *at = now;
-        } else if self.dormancy.released_nodes.remove(&node) {
-            self.dormancy.last_used.insert(node, now);
+        } else if self.on_demand_monitoring.released_nodes.remove(&node) {
+            self.on_demand_monitoring.last_used.insert(node, now);
             self.send_to_core_0(now, PeerEvent::MonitoringNeeded(node));
         }
     }
@@ -59,10 +59,11 @@ impl<S: Copy + Ord> Peering<S> {
     pub(super) fn release_idle(&mut self, now: Time) {
         let idle = Micros(IDLE_TIMEOUTS * silence_max(self.settings.election_timeout).0);
         let is_idle = |node: &NodeId, at: &mut Time| {
-            now.since(*at) >= idle && self.nodes.get(node).is_some_and(|it| it.up && !it.dormant)
+            now.since(*at) >= idle
+                && self.nodes.get(node).is_some_and(|it| it.up && !it.is_unmonitored)
         };
-        for (node, _) in self.dormancy.last_used.take_if(is_idle) {
-            self.dormancy.released_nodes.insert(node);
+        for (node, _) in self.on_demand_monitoring.last_used.take_if(is_idle) {
+            self.on_demand_monitoring.released_nodes.insert(node);
             self.links.retain(|peer, _| peer.node != node);
             self.close_all(now, |role| role.is_link_to(node), || Ending::Idle);
             self.send_to_core_0(now, PeerEvent::MonitoringReleased(node));
@@ -71,31 +72,32 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// On core 0: stops monitoring `node` once no core needs it. A node that goes down counts as needed.
     pub(super) fn release_monitoring(&mut self, now: Time, node: NodeId) {
-        let releases = self.dormancy.release_counts.entry(node).or_default();
+        let releases = self.on_demand_monitoring.release_counts.entry(node).or_default();
         *releases += 1;
         if *releases == self.settings.smp && self.detectors.remove(&node).is_some() {
             tracing::debug!(%node, "node dormant");
             // Close a connection that is still in its handshake too, as after `redial`. Its reply would find no detector.
             let detector = DialPurpose::Detector(node);
             self.close_all(now, |role| role.purpose() == Some(detector), || Ending::Idle);
-            self.broadcast_event(now, PeerEvent::Dormant(node));
+            self.broadcast_event(now, PeerEvent::Unmonitored(node));
         }
     }
 
     /// On core 0: resumes monitoring `node` because a core needs it. The next tick connects to it.
     pub(super) fn resume_monitoring(&mut self, now: Time, node: NodeId) {
-        let releases = self.dormancy.release_counts.remove(&node).expect("it was released before");
+        let releases =
+            self.on_demand_monitoring.release_counts.remove(&node).expect("it was released before");
         if releases > 1 {
-            self.dormancy.release_counts.insert(node, releases - 1);
+            self.on_demand_monitoring.release_counts.insert(node, releases - 1);
         }
-        if self.is_dormant(node) {
+        if self.is_unmonitored(node) {
             self.detectors.entry(node).or_default();
             self.mark_used(now, node);
         }
     }
 
-    pub(super) fn is_dormant(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|peer| peer.dormant)
+    pub(super) fn is_unmonitored(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| peer.is_unmonitored)
     }
 
     fn send_to_core_0(&mut self, now: Time, event: PeerEvent) {

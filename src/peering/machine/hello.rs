@@ -7,7 +7,7 @@ use sunstar_wire::handshake::{
     ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, PeerPurpose,
 };
 
-use super::{Peering, Role, Settings};
+use super::{Peering, Settings, SocketRole};
 use crate::handshake::LocalNode;
 use crate::output::{DialPurpose, Ending, InboundLink, Output};
 use crate::registry::Storage;
@@ -49,8 +49,8 @@ impl<S: Copy + Ord> Peering<S> {
             }
             _ => return self.outputs.push_back(Output::Close(socket, Ending::NodeRemoved)),
         };
-        self.roles.insert(socket, Role::Calling(dial));
-        self.deadlines.begin(now, socket);
+        self.socket_roles.insert(socket, SocketRole::Calling(dial));
+        self.handshake_deadlines.start_handshake(now, socket);
         let Settings { cluster, node, incarnation, core, smp, .. } = self.settings;
         let hello = PeerHello {
             protocol: PROTOCOL_VERSION,
@@ -71,8 +71,10 @@ impl<S: Copy + Ord> Peering<S> {
     /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
     /// follows. Other sockets are ignored.
     pub fn redial(&mut self, now: Time, socket: S) {
-        let Some(dial) = self.roles.get(&socket).and_then(|role| role.purpose()) else { return };
-        self.roles.remove(&socket);
+        let Some(dial) = self.socket_roles.get(&socket).and_then(|role| role.purpose()) else {
+            return;
+        };
+        self.socket_roles.remove(&socket);
         self.outputs.push_back(Output::Close(socket, Ending::Superseded));
         match dial {
             DialPurpose::Link(peer) => {
@@ -127,10 +129,10 @@ impl<S: Copy + Ord> Peering<S> {
             return Err(ending);
         }
         if hello.purpose == PeerPurpose::FailureDetector {
-            self.roles.insert(socket, Role::DetectorIn(hello.node));
+            self.socket_roles.insert(socket, SocketRole::DetectorIn(hello.node));
             return Ok(None);
         }
-        self.roles.remove(&socket);
+        self.socket_roles.remove(&socket);
         let from = PeerCore { node: hello.node, core: hello.core };
         Ok(Some(InboundLink { from, core: hello.wanted_core }))
     }
@@ -161,7 +163,7 @@ impl<S: Copy + Ord> Peering<S> {
         self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
         // Resume monitoring the node, because it may have restarted, possibly with another disk.
         self.mark_used(now, hello.node);
-        let admitted = self.registry.admit(now, hello.node, hello.incarnation, store);
+        let admitted = self.incarnation_store.admit(now, hello.node, hello.incarnation, store);
         admitted.map_err(|error| error.to_string())
     }
 

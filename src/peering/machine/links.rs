@@ -8,7 +8,7 @@ use sunstar_base::{Micros, NodeId, PeerCore, Time};
 use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::PeerHelloReply;
 
-use super::{Peering, Role};
+use super::{Peering, SocketRole};
 use crate::detector::silence_max;
 use crate::dialer::Dialer;
 use crate::output::{DialPurpose, Ending, Output};
@@ -17,7 +17,7 @@ use crate::output::{DialPurpose, Ending, Output};
 pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// The interval between checks for unused links, in failure detector timeouts.
-const SWEEP_TIMEOUTS: u64 = 15;
+const SWEEP_INTERVAL_TIMEOUTS: u64 = 15;
 
 #[derive(Debug)]
 pub(super) struct Link<S> {
@@ -56,8 +56,8 @@ impl<S: Copy + Ord> Peering<S> {
     /// Registers an admitted inbound link on this core, and closes any earlier link from the same sender.
     pub fn add_inbound_link(&mut self, now: Time, socket: S, from: PeerCore) {
         tracing::debug!(core = %self.settings.core, %from, "link in");
-        self.close_all(now, |role| role == Role::LinkIn(from), || Ending::Superseded);
-        self.roles.insert(socket, Role::LinkIn(from));
+        self.close_all(now, |role| role == SocketRole::LinkIn(from), || Ending::Superseded);
+        self.socket_roles.insert(socket, SocketRole::LinkIn(from));
     }
 
     /// The number of outgoing links.
@@ -82,7 +82,7 @@ impl<S: Copy + Ord> Peering<S> {
         tracing::debug!(core = %self.settings.core, %peer, "link out");
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");
         link.dialer.mark_up(socket);
-        self.roles.insert(socket, Role::Answered(DialPurpose::Link(peer)));
+        self.socket_roles.insert(socket, SocketRole::Answered(DialPurpose::Link(peer)));
         self.outputs.push_back(Output::LinkReset(peer));
         if !link.queue.is_empty() {
             self.outputs.push_back(Output::Send(socket, std::mem::take(&mut link.queue)));
@@ -100,16 +100,16 @@ impl<S: Copy + Ord> Peering<S> {
     /// Closes the unused links to remote cores whose number differs from this core's. Slot moves open such links, and
     /// each core would otherwise end up with one to every core of the cluster.
     pub(super) fn sweep_links(&mut self, now: Time) {
-        if now < self.sweep_at {
+        if now < self.link_sweep_at {
             return;
         }
-        self.sweep_at =
-            now + Micros(SWEEP_TIMEOUTS * silence_max(self.settings.election_timeout).0);
+        self.link_sweep_at =
+            now + Micros(SWEEP_INTERVAL_TIMEOUTS * silence_max(self.settings.election_timeout).0);
         let own = self.settings.core;
         let unused =
             self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
         let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
-        let is_unused = |role: Role| matches!(role.purpose(), Some(DialPurpose::Link(peer)) if unused.contains(&peer));
+        let is_unused = |role: SocketRole| matches!(role.purpose(), Some(DialPurpose::Link(peer)) if unused.contains(&peer));
         self.close_all(now, is_unused, || Ending::Idle);
     }
 

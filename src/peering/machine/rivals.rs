@@ -59,22 +59,22 @@ impl<S: Copy + Ord> Peering<S> {
         let Some(FoundingConfig { founders, state, .. }) = self.settings.founding_config else {
             return false;
         };
-        // Single nodes with default settings all have the same founders, so a match proves little. A cluster to which
-        // the operator has added a node counts as the intended one.
+        // All single-node clusters with default settings have the same name and initial nodes, so a match proves
+        // little. A cluster to which the operator has added a node counts as the intended one.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();
         let is_intended = state == InitialState::Existing || has_grown;
-        // A foreign node with a known node's ID runs on a disk from before the cluster was rebuilt. If this cluster's
-        // ID is derived rather than random, this cluster is the older one.
+        // Do not stop for another cluster's node that has a known node ID: its disk predates this cluster's rebuild.
+        // Nor if this cluster's ID is derived rather than random, since it is then the older cluster.
         (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
             && self.incarnations().known(node).is_none()
-            && founders.groups_of(cluster).is_some()
+            && founders.initial_group_count(cluster).is_some()
             && founders.has_random_id(self.settings.cluster)
     }
 
-    fn stop_for_rival(&mut self, cluster: ClusterId, caller: NodeId) {
+    fn stop_for_rival(&mut self, cluster: ClusterId, peer: NodeId) {
         let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
         let has_no_acks = has_founders && self.incarnations().is_empty();
         self.has_rival_cluster = true;
-        self.outputs.push_back(Output::RivalCluster(RivalCluster { cluster, caller, has_no_acks }));
+        self.outputs.push_back(Output::RivalCluster(RivalCluster { cluster, peer, has_no_acks }));
     }
 }

@@ -17,7 +17,7 @@ struct NodePair {
     now: Time,
     /// The last socket ID assigned. Both ends of a connection use the same ID.
     sockets: u32,
-    is_cut: bool,
+    is_partitioned: bool,
     /// The bytes that arrived on links.
     link_bytes: usize,
     /// The events reported to the two nodes' reactors.
@@ -38,7 +38,8 @@ fn new_node(id: u64, incarnation: u64) -> Peering<u32> {
 impl NodePair {
     fn connected() -> Self {
         let (nodes, events) = ([new_node(1, 1), new_node(2, 1)], Vec::new());
-        let mut pair = Self { nodes, now: START, sockets: 0, is_cut: false, link_bytes: 0, events };
+        let mut pair =
+            Self { nodes, now: START, sockets: 0, is_partitioned: false, link_bytes: 0, events };
         assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
         pair
     }
@@ -64,9 +65,9 @@ impl NodePair {
                 other.handle_accept(now, self.sockets);
                 self.nodes[from].handle_dial(now, dial, Some(self.sockets));
             }
-            Output::Send(..) | Output::Close(..) if self.is_cut => {}
+            Output::Send(..) | Output::Close(..) if self.is_partitioned => {}
             Output::Send(socket, bytes)
-                if matches!(other.roles.get(&socket), Some(Role::LinkIn(_))) =>
+                if matches!(other.socket_roles.get(&socket), Some(SocketRole::LinkIn(_))) =>
             {
                 self.link_bytes += bytes.len();
             }
@@ -110,7 +111,7 @@ fn an_unused_cross_core_link_is_closed_and_reopened() {
         pair.run(10_000);
     }
     assert!(pair.run(60_000).is_empty());
-    assert_eq!((pair.nodes[0].link_count(), pair.nodes[1].roles.len()), (0, 2));
+    assert_eq!((pair.nodes[0].link_count(), pair.nodes[1].socket_roles.len()), (0, 2));
     pair.nodes[0].route(pair.now, other, vec![0]);
     assert_eq!((pair.run(10).len(), pair.link_bytes), (1, 2));
     pair.nodes[0].route(pair.now, N2, vec![0]);
@@ -121,19 +122,19 @@ fn an_unused_cross_core_link_is_closed_and_reopened() {
 #[test]
 fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
     let mut pair = NodePair::connected();
-    pair.is_cut = true;
+    pair.is_partitioned = true;
     assert_eq!(pair.run(4_000), ["n1 down", "n2 down"]);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_none());
-    pair.is_cut = false;
+    pair.is_partitioned = false;
     assert_eq!(pair.run(6_000), ["n1 up", "n2 up"]);
-    assert_eq!((pair.link_bytes, pair.nodes[0].roles.len()), (0, 2));
+    assert_eq!((pair.link_bytes, pair.nodes[0].socket_roles.len()), (0, 2));
 }
 
 #[test]
 fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
     let mut pair = NodePair::connected();
     for is_cut in [false, true] {
-        pair.is_cut = is_cut;
+        pair.is_partitioned = is_cut;
         let old = pair.sockets;
         (1..=old).for_each(|socket| pair.nodes[0].redial(pair.now, socket));
         assert_eq!(pair.run(8_000).contains(&"n2 down".to_owned()), is_cut);
@@ -164,7 +165,7 @@ fn with_dormant_n2() -> NodePair {
     let mut pair = NodePair::connected();
     pair.nodes[0].set_unwatched_nodes(pair.now, &[N2.node].into());
     assert_eq!(pair.run(10_000), [""; 0]);
-    assert!(pair.nodes[0].is_dormant(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
+    assert!(pair.nodes[0].is_unmonitored(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
     pair
 }
 
@@ -178,31 +179,31 @@ fn unwatched_nodes_are_connected_only_while_they_talk() {
     assert_eq!(pair.link_bytes, 5);
     assert_eq!(pair.run(4_000), [""; 0]);
     pair.nodes[0].adopt_map(pair.now, test_map(&[1, 2], 2));
-    assert!(pair.nodes.iter().all(|it| it.roles.is_empty() && it.detectors.is_empty()));
+    assert!(pair.nodes.iter().all(|it| it.socket_roles.is_empty() && it.detectors.is_empty()));
 }
 
 #[test]
 fn a_node_may_become_dormant_while_it_is_redialled() {
     let mut pair = NodePair::connected();
     let (now, dial) = (pair.now, DialPurpose::Detector(N2.node));
-    let is_detector = |(_, role): &(&u32, &Role)| **role == Role::Answered(dial);
-    let (&old, _) = pair.nodes[0].roles.iter().find(is_detector).unwrap();
+    let is_detector = |(_, role): &(&u32, &SocketRole)| **role == SocketRole::Answered(dial);
+    let (&old, _) = pair.nodes[0].socket_roles.iter().find(is_detector).unwrap();
     pair.nodes[0].set_unwatched_nodes(Time(0), &[N2.node].into());
     pair.nodes[0].redial(now, old);
-    // The connection attempt starts, and the node is released before the handshake reply arrives.
+    // Start the connection attempt, so that n1 stops monitoring n2 before the handshake reply arrives.
     for _ in 0..2 {
         let output = pair.nodes[0].poll().unwrap();
         pair.handle_output(0, output);
     }
     assert_eq!(pair.run(1_000), [""; 0]);
-    assert!(pair.nodes[0].is_dormant(N2.node));
+    assert!(pair.nodes[0].is_unmonitored(N2.node));
 }
 
 #[test]
 fn the_maximum_generation_does_not_overflow() {
     let mut incarnations =
         Incarnations::parse(&format!("n2 {} {}", Incarnation(1), u64::MAX)).unwrap();
-    let next = incarnations.replacement(0, N2.node, Incarnation(2)).unwrap();
+    let next = incarnations.replacement_record(0, N2.node, Incarnation(2)).unwrap();
     incarnations.accept(N2.node, next);
     assert_eq!(incarnations.admit(Time(0), N2.node, Incarnation(2)), Ok(None));
 }
@@ -210,10 +211,10 @@ fn the_maximum_generation_does_not_overflow() {
 #[test]
 fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
     let mut pair = with_dormant_n2();
-    pair.is_cut = true;
+    pair.is_partitioned = true;
     pair.nodes[0].route(pair.now, N2, vec![0]);
     assert_eq!(pair.run(10_000), ["n1 down", "n2 down"]);
-    pair.is_cut = false;
+    pair.is_partitioned = false;
     assert_eq!(pair.run(3_000), ["n1 up", "n2 up"]);
 }
 
@@ -222,7 +223,7 @@ fn a_node_removed_from_the_unwatched_set_stays_monitored() {
     let mut pair = with_dormant_n2();
     pair.nodes[0].set_unwatched_nodes(pair.now, &[].into());
     assert_eq!(pair.run(10_000), ["n2 down", "n2 up"]);
-    assert!(!pair.nodes[0].is_dormant(N2.node));
+    assert!(!pair.nodes[0].is_unmonitored(N2.node));
 }
 
 #[test]
@@ -236,9 +237,9 @@ fn a_dormant_node_that_restarts_is_met_again() {
     assert_eq!(pair.run(1_000), ["n2 down"], "it was wiped");
 }
 
-/// Asks n1 for digests, and returns n2's half a second later.
+/// Makes n1 fetch its peers' status summaries, and returns the one that it has from n2 half a second later.
 fn fetch_digest(pair: &mut NodePair) -> Vec<u8> {
-    pair.nodes[0].request_digests(pair.now);
+    pair.nodes[0].request_status_digests(pair.now);
     pair.run(500);
     assert!(!pair.nodes[0].awaits_digests());
     pair.nodes[0].digest_of(N2.node).map_or_else(Vec::new, |digest| digest.to_vec())
@@ -263,7 +264,7 @@ fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
     pair.nodes[1].publish_digest(vec![1]);
     assert_eq!(fetch_digest(&mut pair), [1]);
     pair.run(10_000);
-    assert!(pair.nodes[0].is_dormant(N2.node));
+    assert!(pair.nodes[0].is_unmonitored(N2.node));
     assert_eq!(pair.nodes[0].nodes()[&N2.node].down_count, 0);
 }
 
@@ -273,8 +274,8 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
     pair.nodes[1].publish_digest(vec![1; PONG_BODY_MAX]);
     assert!(fetch_digest(&mut pair).is_empty());
     pair.run(1_000);
-    pair.is_cut = true;
-    pair.nodes[0].request_digests(pair.now);
+    pair.is_partitioned = true;
+    pair.nodes[0].request_status_digests(pair.now);
     assert!(pair.nodes[0].awaits_digests());
     pair.run(2_000);
     assert!(!pair.nodes[0].awaits_digests());
@@ -283,7 +284,7 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
 /// The clock's origin is arbitrary, so downtime must count from startup: it decides when a node is replaced.
 #[test]
 fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
-    assert_eq!(new_node(1, 1).nodes()[&N2.node].lost_at, START);
+    assert_eq!(new_node(1, 1).nodes()[&N2.node].down_since, START);
 }
 
 #[test]

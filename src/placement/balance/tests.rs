@@ -84,7 +84,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
     let mut random = fastrand::Rng::with_seed(5);
     for round in 0..2_000 {
         let before = random_groups(&mut random, 5);
-        // One node is added, and in some rounds one is removed.
+        // Node 6 joins the cluster, and in two of three iterations another node leaves.
         let gone = round % 3;
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
@@ -97,7 +97,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
             assert!(after.members.iter().all(|member| nodes.contains(member)), "{after:?}");
             moved += after.members.iter().filter(|it| !before.members.contains(it)).count();
         }
-        // The sum of the nodes' deficits is a lower bound on the number of moves.
+        // At least as many replicas must move as the nodes lack for an even share.
         let total: usize = before.iter().map(|group| group.members.len()).sum();
         let had = |node: &NodeId| replica_count(&before, node.0);
         let must = fewest_moves(&nodes.iter().map(had).collect::<Vec<_>>(), total);

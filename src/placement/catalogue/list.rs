@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sunstar_base::{ClusterVersion, NodeId};
 
-use super::location::{check_root, has_ignored_suffix};
+use super::location::{check_backup_root, has_query_or_fragment};
 
 /// The maximum number of backups in the catalogue.
 pub const BACKUPS_MAX: usize = 1_000;
@@ -90,7 +90,7 @@ pub struct BackupStatus {
     pub began_ms: Option<u64>,
     /// The time of the newest restore point in any backup.
     pub newest_ms: Option<u64>,
-    /// The problems that prevent newer backups.
+    /// Descriptions of the problems that currently prevent new backups.
     pub troubles: Vec<String>,
 }
 
@@ -189,7 +189,7 @@ impl Catalogue {
             format!("the backup that follows in {} has added no cut for {silence}", it.location)
         });
         let is_credible =
-            |it: &&BackupEntry| it.node.is_none() || !has_ignored_suffix(&it.location);
+            |it: &&BackupEntry| it.node.is_none() || !has_query_or_fragment(&it.location);
         BackupStatus {
             schedule: self.schedule.clone(),
             began_ms: self.began_ms,
@@ -234,7 +234,7 @@ impl Schedule {
     }
 
     fn validate(&self) -> Result<(), String> {
-        check_root(&self.to)?;
+        check_backup_root(&self.to)?;
         if self.to.len() > SCHEDULE_LOCATION_BYTES_MAX || self.to.ends_with(char::is_whitespace) {
             return Err(format!(
                 "a schedule's location has at most {SCHEDULE_LOCATION_BYTES_MAX} bytes, and ends in no space"

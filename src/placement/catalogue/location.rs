@@ -12,7 +12,7 @@ pub struct BackupName {
     /// When the backup started, by its node's clock.
     pub time: String,
     /// A sequence number, which orders backups even if a clock was wrong, and a random number. `None` for backups of
-    /// release 0.1.3, which did not fully verify them.
+    /// release 0.1.3, which did not fully verify its backups.
     pub serial: Option<(u64, u32)>,
 }
 
@@ -77,7 +77,7 @@ impl fmt::Display for BackupName {
 }
 
 /// Whether `location` is a URL with a query or fragment. Stores ignore both, and any name appended to them.
-pub fn has_ignored_suffix(location: &str) -> bool {
+pub fn has_query_or_fragment(location: &str) -> bool {
     location.contains("://") && location.contains(['?', '#'])
 }
 
@@ -87,7 +87,7 @@ pub(super) fn is_directory(root: &str) -> bool {
 }
 
 /// Checks that `root` is an absolute path or store URL, below which different names are different locations.
-pub(super) fn check_root(root: &str) -> Result<(), String> {
+pub(super) fn check_backup_root(root: &str) -> Result<(), String> {
     let has_place = |scheme| {
         root.strip_prefix(scheme).is_some_and(|it: &str| !it.is_empty() && !it.starts_with('/'))
     };
@@ -95,7 +95,7 @@ pub(super) fn check_root(root: &str) -> Result<(), String> {
     {
         return Err("nodes take backups, so name an absolute path, s3://, gs:// or az://".into());
     }
-    if has_ignored_suffix(root) {
+    if has_query_or_fragment(root) {
         return Err(format!(
             "stores ignore what follows ? or # in {root}, so all backups would share one location: schedule them to \
              a URL without these, and give options in the nodes' environment"
@@ -141,11 +141,11 @@ mod tests {
     #[test]
     fn roots_without_distinct_sublocations_are_rejected() {
         for root in ["/", "/a b/c?d#e%", "/a/../b/", "file:///a%3F", "s3://b", "gs://b/a%20b/"] {
-            assert_eq!(check_root(root), Ok(()), "{root}");
+            assert_eq!(check_backup_root(root), Ok(()), "{root}");
         }
         for root in ["a", "s3://", "s3:///a", "file:///", "s3://b/a?x=1", "az://b#", "file:///a#b"]
         {
-            assert!(check_root(root).is_err(), "{root}");
+            assert!(check_backup_root(root).is_err(), "{root}");
         }
     }
 }

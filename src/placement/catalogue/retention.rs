@@ -16,7 +16,7 @@ use super::{BackupEntry, Catalogue, CatalogueChange, Schedule};
 pub enum BackupStage {
     /// The backup is in progress, or its node failed while taking it.
     Running,
-    /// The backup has a restore point.
+    /// The backup is complete enough to be restored.
     Complete,
     /// The backup's files await deletion.
     Discarded,
@@ -41,9 +41,9 @@ impl BackupEntry {
 
 impl Schedule {
     /// Whether `location` names a scheduled backup directly below this schedule's location.
-    fn owns_location(&self, location: &str) -> bool {
+    fn contains_backup(&self, location: &str) -> bool {
         BackupName::parse(location).is_some_and(|name| name.path_in(&self.to) == location)
-            && !super::has_ignored_suffix(location)
+            && !super::has_query_or_fragment(location)
     }
 }
 
@@ -55,7 +55,7 @@ impl Catalogue {
                 let began_ms = self.began_ms.unwrap_or(schedule.since_ms);
                 entry.node.is_some()
                     && entry.begun_ms >= began_ms
-                    && schedule.owns_location(&entry.location)
+                    && schedule.contains_backup(&entry.location)
             })
         })
     }
@@ -95,7 +95,8 @@ impl Catalogue {
     pub fn accepts_change(&self, change: &CatalogueChange) -> bool {
         let CatalogueChange::Note(note) = change else { return true };
         let Some(known) = self.find(&note.location) else {
-            let is_ours = self.schedule.as_ref().is_some_and(|it| it.owns_location(&note.location));
+            let is_ours =
+                self.schedule.as_ref().is_some_and(|it| it.contains_backup(&note.location));
             return note.node.is_none() || is_ours && note.stage() == BackupStage::Running;
         };
         let is_expired = || self.expired_backups(|_| true).contains(&known);

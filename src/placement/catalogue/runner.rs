@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use sunstar_base::NodeId;
 
 use super::list::KEPT_BACKUPS_MAX;
-use super::location::{check_root, has_ignored_suffix, is_directory};
+use super::location::{check_backup_root, has_query_or_fragment, is_directory};
 use super::{BackupEntry, BackupStage, Catalogue, CatalogueChange, Schedule};
 use crate::NodeTasks;
 
@@ -25,7 +25,7 @@ const SCAN_ERRORS_MAX: usize = 3;
 pub trait BackupAccess {
     /// Fetches the catalogue, including every change acknowledged so far.
     fn catalogue(&mut self) -> Result<Catalogue, String>;
-    /// Submits a catalogue change. It is not an error if the catalogue ignores it.
+    /// Submits a change to the shard master's list of backups. An ignored change is not an error.
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String>;
     /// Whether a restore into the cluster is unfinished.
     fn is_restoring(&mut self) -> Result<bool, String>;
@@ -49,13 +49,13 @@ pub trait BackupAccess {
 pub struct BackupFailure {
     /// The error message, including the remedy.
     pub cause: String,
-    /// Whether earlier backups are missing; see [`BackupWork::misses_backups`](crate::BackupWork::misses_backups).
-    pub misses_backups: bool,
+    /// Whether earlier backups are missing; see [`BackupTaskState::misses_backups`](crate::BackupTaskState::misses_backups).
+    pub backups_are_missing: bool,
 }
 
 impl From<String> for BackupFailure {
     fn from(cause: String) -> Self {
-        Self { cause, misses_backups: false }
+        Self { cause, backups_are_missing: false }
     }
 }
 
@@ -66,7 +66,7 @@ pub struct BackupRunner<'a> {
 }
 
 /// The catalogue, and the sizes that this node found for its backups in the store.
-struct StoreScan {
+struct BackupStoreScan {
     catalogue: Catalogue,
     /// The stored bytes of each backup, by location. A backup whose lookup failed counts as neither kept nor gone.
     sizes: BTreeMap<String, u64>,
@@ -87,7 +87,7 @@ impl<'a> BackupRunner<'a> {
     pub fn run(&mut self, tasks: &NodeTasks) -> Result<(), BackupFailure> {
         let mut scan = self.scan_store()?;
         let Some(Schedule { to, .. }) = scan.catalogue.schedule.clone() else { return Ok(()) };
-        check_root(&to)?;
+        check_backup_root(&to)?;
         if is_directory(&to) {
             self.check_mounted(&scan, &to, tasks.doubts_directory)?;
         }
@@ -98,13 +98,13 @@ impl<'a> BackupRunner<'a> {
         // Prune even if the backup failed, because a shorter retention may free the space that it needed.
         let pruned = self.prune(&scan, taken.as_ref().ok().and_then(Option::as_deref));
         taken.and(pruned)?;
-        // An inaccessible old backup is reported last, so that it does not prevent a new one.
+        // Return errors from reading old backups last, so that they do not prevent taking a new backup.
         scan.check_no_errors()
     }
 
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
-    fn scan_store(&mut self) -> Result<StoreScan, String> {
-        let mut scan = StoreScan {
+    fn scan_store(&mut self) -> Result<BackupStoreScan, String> {
+        let mut scan = BackupStoreScan {
             catalogue: self.backup_io.catalogue()?,
             sizes: BTreeMap::new(),
             errors: Vec::new(),
@@ -119,7 +119,7 @@ impl<'a> BackupRunner<'a> {
             }
         }
         for entry in scan.catalogue.backups.iter().filter(|it| it.node.is_some()) {
-            if has_ignored_suffix(&entry.location) {
+            if has_query_or_fragment(&entry.location) {
                 self.remove(entry, "shares its location with others, and is listed no longer")?;
             }
         }
@@ -166,7 +166,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether a backup that was not found is really deleted, rather than on another node's disk or an unmounted share.
-    fn is_deleted(&mut self, scan: &StoreScan, entry: &BackupEntry) -> Result<bool, String> {
+    fn is_deleted(&mut self, scan: &BackupStoreScan, entry: &BackupEntry) -> Result<bool, String> {
         let is_sibling = |it: &&BackupEntry| {
             !is_directory(&entry.location)
                 || it.node == entry.node
@@ -181,7 +181,7 @@ impl<'a> BackupRunner<'a> {
     /// own disk, and be hidden once the share is mounted again.
     fn check_mounted(
         &self,
-        scan: &StoreScan,
+        scan: &BackupStoreScan,
         root: &str,
         doubts: bool,
     ) -> Result<(), BackupFailure> {
@@ -200,11 +200,11 @@ impl<'a> BackupRunner<'a> {
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
         );
-        Err(BackupFailure { cause, misses_backups: own.is_some() })
+        Err(BackupFailure { cause, backups_are_missing: own.is_some() })
     }
 
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
-    fn back_up(&mut self, scan: &StoreScan, root: &str) -> Result<String, String> {
+    fn back_up(&mut self, scan: &BackupStoreScan, root: &str) -> Result<String, String> {
         self.check_not_restoring()?;
         let (location, node) = (self.backup_io.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
@@ -226,7 +226,7 @@ impl<'a> BackupRunner<'a> {
             }
             Err(cause) => cause,
         };
-        // If the deletion fails, the entry stays listed, and the next successful backup cleans it up.
+        // If deleting the failed backup fails too, it stays in the catalogue until a successful backup cleans it up.
         _ = self.delete(&entry, earlier);
         Err(cause)
     }
@@ -243,7 +243,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.
-    fn prune(&mut self, scan: &StoreScan, fresh: Option<&str>) -> Result<(), String> {
+    fn prune(&mut self, scan: &BackupStoreScan, fresh: Option<&str>) -> Result<(), String> {
         let Some(successor) = scan.intact_backups().next() else { return Ok(()) };
         // Newer backups that were not found are on other nodes' disks, and those nodes manage them.
         let exists = |it: &BackupEntry| {
@@ -275,7 +275,7 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether this node has access to the storage that holds the backup `entry`.
-    fn can_access(&self, scan: &StoreScan, entry: &BackupEntry) -> bool {
+    fn can_access(&self, scan: &BackupStoreScan, entry: &BackupEntry) -> bool {
         let shares_store = !is_directory(&entry.location)
             || entry.node == Some(self.node)
             || scan.intact_backups().any(|it| it.node == entry.node);
@@ -331,7 +331,7 @@ impl<'a> BackupRunner<'a> {
     }
 }
 
-impl StoreScan {
+impl BackupStoreScan {
     fn has_size(&self, entry: &BackupEntry) -> bool {
         self.sizes.contains_key(&entry.location)
     }

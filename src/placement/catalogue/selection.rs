@@ -19,7 +19,7 @@ pub struct StoredBackup {
 pub struct BackupFilter {
     /// The cluster whose backup the operator has asked for.
     pub source: Option<ClusterId>,
-    /// The cluster that is restored into; `None` for a reader that changes nothing.
+    /// The cluster into which the backup will be restored, or `None` if the backup is only read.
     pub target_cluster: Option<ClusterId>,
     /// The backup that an interrupted restore has chosen as the newest.
     pub resumed_backup: Option<u64>,
@@ -44,7 +44,7 @@ impl StoredBackup {
 }
 
 impl BackupFilter {
-    /// Chooses among `runs`, which are ordered newest first.
+    /// Selects the backups that may be restored from `runs`, the stored backups ordered newest first.
     ///
     /// # Errors
     /// If a restore would have to guess the cluster.

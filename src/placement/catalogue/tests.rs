@@ -33,7 +33,7 @@ fn add_backups(catalogue: &mut Catalogue, hours: impl IntoIterator<Item = u32>) 
     }
 }
 
-/// Lists a complete backup as release 0.1.3 did.
+/// Adds a complete but unverified backup to the catalogue, as release 0.1.3 did.
 fn add_unverified(catalogue: &mut Catalogue, location: &str, node: Option<NodeId>) {
     let entry =
         BackupEntry { location: location.into(), node, cut_ms: Some(1), ..BackupEntry::default() };
@@ -41,7 +41,7 @@ fn add_unverified(catalogue: &mut Catalogue, location: &str, node: Option<NodeId
 }
 
 /// Returns the hours in which the expired backups started.
-fn expired_hours(catalogue: &Catalogue) -> Vec<u64> {
+fn expired_backup_hours(catalogue: &Catalogue) -> Vec<u64> {
     catalogue.expired_backups(|_| true).iter().map(|it| it.begun_ms / HOUR_MS).collect()
 }
 
@@ -67,9 +67,9 @@ fn old_and_unfinished_backups_expire_only_after_a_newer_one() {
         add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", None);
         add_backups(&mut catalogue, 1..=4);
         catalogue.apply(&backup_change(5, None, 0), 5 * HOUR_MS, NEWEST_VERSION);
-        assert_eq!(expired_hours(&catalogue), old);
+        assert_eq!(expired_backup_hours(&catalogue), old);
         add_backups(&mut catalogue, [6]);
-        assert_eq!(expired_hours(&catalogue)[0], 5);
+        assert_eq!(expired_backup_hours(&catalogue)[0], 5);
     }
 }
 
@@ -77,7 +77,7 @@ fn old_and_unfinished_backups_expire_only_after_a_newer_one() {
 fn a_clock_jump_expires_no_extra_backups() {
     let mut catalogue = hourly_catalogue(0, 3 * 3_600);
     add_backups(&mut catalogue, [1, 2, 3, 90_000]);
-    assert_eq!(expired_hours(&catalogue), [1]);
+    assert_eq!(expired_backup_hours(&catalogue), [1]);
 }
 
 #[test]
@@ -88,9 +88,9 @@ fn unverified_backups_do_not_expire_older_ones() {
         add_unverified(&mut catalogue, &location, Some(NodeId(1)));
     }
     add_backups(&mut catalogue, [2]);
-    assert_eq!(expired_hours(&catalogue), [0; 0]);
+    assert_eq!(expired_backup_hours(&catalogue), [0; 0]);
     add_backups(&mut catalogue, [3]);
-    assert_eq!(expired_hours(&catalogue), [1; 4]);
+    assert_eq!(expired_backup_hours(&catalogue), [1; 4]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn moving_or_removing_a_schedule_disowns_its_backups() {
             catalogue.apply(change, 3 * HOUR_MS, version);
         }
         add_backups(&mut catalogue, [4]);
-        assert_eq!(expired_hours(&catalogue), old, "{changes:?}");
+        assert_eq!(expired_backup_hours(&catalogue), old, "{changes:?}");
     }
 }
 

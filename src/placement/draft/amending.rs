@@ -17,7 +17,7 @@ impl MapDraft {
         for AmendedGroup { group, members, leader } in &amendment.groups {
             self.check_members(members)?;
             if *group == self.next_group {
-                self.next_group = self.next_id_after(1, 1)?;
+                self.next_group = self.group_id_after_adding(1, 1)?;
                 let info = GroupInfo::new(*group, members.clone(), *leader, self.map.epoch + 1);
                 let incarnations = amendment.incarnations.clone();
                 self.map.groups.push(GroupInfo { incarnations, ..info });
@@ -29,7 +29,7 @@ impl MapDraft {
         }
         for &(first, last, to) in &amendment.slots {
             let stays = self.map.active_groups().any(|it| it.id == to);
-            let owners = self.map.owners_mut().get_mut(usize::from(first)..=usize::from(last));
+            let owners = self.map.slot_owners_mut().get_mut(usize::from(first)..=usize::from(last));
             owners.filter(|_| stays).ok_or(Refusal::NoChange)?.fill(to);
         }
         self.map.layout = amendment.layout;

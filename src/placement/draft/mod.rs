@@ -35,9 +35,9 @@ impl MapDraft {
         self.track_manual_changes(command);
         match command {
             Command::Join { groups, lanes, incarnations } => {
-                self.join(*groups, *lanes, incarnations)
+                self.add_groups(*groups, *lanes, incarnations)
             }
-            Command::Leave { groups } => self.leave(groups),
+            Command::Leave { groups } => self.mark_groups_leaving(groups),
             Command::Move { slots, to } => self.move_slots(slots, *to),
             Command::AddNode(node) => self.add_node(node, None),
             Command::AddNodeIn(node, zone) => self.add_node(node, Some(zone)),
@@ -53,7 +53,7 @@ impl MapDraft {
             Command::SetPolicy(change) => self.set_policy(change),
             Command::Take(step) => self.apply_step(step),
             Command::Amended(plain, amendment) => self.apply_amended(plain, amendment),
-            // A catalogue change does not affect the map.
+            // A change to the list of backups does not affect the shard map.
             Command::Catalogue(_) => Err(Refusal::NoChange),
         }
     }
@@ -64,8 +64,8 @@ impl MapDraft {
         let has_policy = self.policy != Policy::default();
         let (map, Policy { handled, pinned, .. }) = (&self.map, &mut self.policy);
         match command {
-            // Record a lane's manual leader even with the default policy, or it would be recomputed from the group's
-            // leader.
+            // Always record a manually chosen leader for an extra log (lane) of a multi-leader group, even under the
+            // default policy. Otherwise it would be recomputed from the group's leader.
             Command::SetLeader { group, .. } if group.lane() > 0 => {
                 handled.extend([*group, group.base()]);
             }
@@ -90,7 +90,7 @@ impl MapDraft {
         }
     }
 
-    /// Updates `members_epoch` of groups whose members changed, and records the founders of new groups.
+    /// Updates `members_epoch` of groups whose members changed, and records the initial members of new groups.
     pub(super) fn update_member_epochs(&mut self, before: &ShardMap) {
         let epoch = self.map.epoch;
         let ShardMap { meta, groups, lanes, .. } = &mut self.map;
@@ -108,7 +108,7 @@ impl MapDraft {
         }
     }
 
-    fn join(
+    fn add_groups(
         &mut self,
         groups: u32,
         lanes: u16,
@@ -121,7 +121,7 @@ impl MapDraft {
         if usize::from(lanes) > replicas {
             return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
         }
-        let after = self.next_id_after(groups, lanes)?;
+        let after = self.group_id_after_adding(groups, lanes)?;
         let born = self.map.epoch + 1;
         let new = |id| {
             // The new group's members and leader are chosen below.
@@ -140,17 +140,17 @@ impl MapDraft {
     }
 
     /// Returns the next free group ID after adding `groups` groups, or fails if they exceed the limits.
-    fn next_id_after(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
+    fn group_id_after_adding(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
         let listed = self.map.groups.len() + self.map.lanes.len();
         let has_room = listed + groups as usize * usize::from(lanes) <= GROUPS_MAX;
         let after = self.next_group.0.checked_add(groups).map(GroupId);
         after.filter(|&after| has_room && after <= GroupId::END).ok_or(Refusal::TooManyGroups)
     }
 
-    fn leave(&mut self, groups: &[GroupId]) -> Result<Reason, Refusal> {
+    fn mark_groups_leaving(&mut self, groups: &[GroupId]) -> Result<Reason, Refusal> {
         let mut new = Vec::new();
         for &group in groups {
-            if self.is_listed(group)? && self.map.leaving.insert(group) {
+            if self.has_group(group)? && self.map.leaving.insert(group) {
                 new.push(group);
             }
         }
@@ -165,7 +165,7 @@ impl MapDraft {
     }
 
     fn move_slots(&mut self, slots: &[Slot], to: GroupId) -> Result<Reason, Refusal> {
-        if !self.is_listed(to)? {
+        if !self.has_group(to)? {
             return Err(Refusal::UnknownGroup(to));
         }
         if self.map.leaving.contains(&to) {
@@ -174,7 +174,7 @@ impl MapDraft {
         self.map.layout = Layout::Manual;
         let mut moved = 0;
         for slot in slots {
-            let owner = &mut self.map.owners_mut()[slot.position()];
+            let owner = &mut self.map.slot_owners_mut()[slot.position()];
             moved += u32::from(*owner != to);
             *owner = to;
         }
@@ -182,11 +182,11 @@ impl MapDraft {
     }
 
     fn set_layout(&mut self, layout: Layout) -> Result<Reason, Refusal> {
-        let owners = layout.owners_after(&self.map).ok_or(Refusal::NoChange)?;
+        let owners = layout.resulting_owners(&self.map).ok_or(Refusal::NoChange)?;
         if layout == self.map.layout && owners == self.map.owning_groups() {
             return Err(Refusal::NoChange);
         }
-        assign_evenly(self.map.owners_mut(), &owners);
+        assign_evenly(self.map.slot_owners_mut(), &owners);
         self.map.layout = layout;
         Ok(Reason::SetLayout(layout))
     }
@@ -271,7 +271,7 @@ impl MapDraft {
     }
 
     fn forget_group(&mut self, group: GroupId) -> Result<Reason, Refusal> {
-        if !self.is_listed(group)? {
+        if !self.has_group(group)? {
             return Err(Refusal::NoChange);
         }
         if !self.map.leaving.remove(&group) {
@@ -309,7 +309,7 @@ impl MapDraft {
         members: &[NodeId],
         since: u64,
     ) -> Result<Reason, Refusal> {
-        if !self.is_listed(group)? {
+        if !self.has_group(group)? {
             return Err(Refusal::UnknownGroup(group));
         }
         // An operator may choose any node that is not draining, even one that was replaced after a failure.
@@ -350,7 +350,7 @@ impl MapDraft {
     }
 
     /// Whether a data group is still in the map. Fails for the meta group and for IDs that were never allocated.
-    fn is_listed(&self, group: GroupId) -> Result<bool, Refusal> {
+    fn has_group(&self, group: GroupId) -> Result<bool, Refusal> {
         if group == META {
             return Err(Refusal::MetaGroup);
         }
@@ -383,6 +383,6 @@ impl MapDraft {
     fn balance_slots(&mut self) {
         let serving: Vec<GroupId> = self.map.active_groups().map(|group| group.id).collect();
         self.map.layout = Layout::Manual;
-        assign_evenly(self.map.owners_mut(), &serving);
+        assign_evenly(self.map.slot_owners_mut(), &serving);
     }
 }

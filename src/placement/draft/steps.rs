@@ -28,7 +28,7 @@ impl MapDraft {
             let info = self.map.group(group).filter(|_| group.lane() == 0);
             info.ok_or(Refusal::UnknownGroup(group))?;
             insert_or_remove(&mut self.policy.pinned, group, is_pinned);
-            // A pinned multi-leader group keeps the manually chosen leaders of its lanes.
+            // A multi-leader group that an operator has pinned keeps the manually chosen leaders of its extra logs (lanes).
             self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.settings.replicas {
@@ -92,7 +92,8 @@ impl MapDraft {
     fn place(&mut self, groups: &[(GroupId, Vec<NodeId>)], lost: &[NodeId]) -> Result<(), Refusal> {
         for (group, members) in groups {
             self.check_members(members)?;
-            // An operator may have pinned the group since the step was planned, which does not change the epoch.
+            // Recheck that the group is not pinned: pinning it after this change was planned leaves the map's epoch the
+            // same.
             let is_pinned = self.policy.pinned.contains(group);
             let mut all = std::iter::once(&mut self.map.meta).chain(&mut self.map.groups);
             let info = all.find(|it| it.id == *group && !is_pinned).ok_or(Refusal::NoChange)?;
@@ -116,7 +117,7 @@ impl MapDraft {
     ) -> Result<(), Refusal> {
         self.check_members(members)?;
         let (id, born) = (self.next_group, self.map.epoch + 1);
-        self.next_group = self.next_id_after(1, 1)?;
+        self.next_group = self.group_id_after_adding(1, 1)?;
         let info = GroupInfo::new(id, members.to_vec(), NodeId(0), born);
         self.map.groups.push(GroupInfo { incarnations: incarnations.to_vec(), ..info });
         self.repair_leaders();
@@ -134,7 +135,7 @@ impl MapDraft {
             return Err(Refusal::NoChange);
         }
         for &(first, last) in runs {
-            let owners = self.map.owners_mut().get_mut(usize::from(first)..=usize::from(last));
+            let owners = self.map.slot_owners_mut().get_mut(usize::from(first)..=usize::from(last));
             owners.into_iter().flatten().filter(|it| **it == from).for_each(|owner| *owner = to);
         }
         if self.map.layout.is_automatic() {
@@ -149,7 +150,7 @@ impl MapDraft {
         if is_valid && !members.is_empty() { Ok(()) } else { Err(Refusal::NoChange) }
     }
 
-    /// Replaces only the leaders that have become ineligible, to keep an automatic step small.
+    /// Replaces only the preferred leaders that have become ineligible, to keep an automatic shard map change small.
     pub(crate) fn repair_leaders(&mut self) {
         let slots = self.map.slot_counts();
         replace_invalid_leaders(&mut self.map.groups, &slots, &self.policy);

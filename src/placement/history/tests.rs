@@ -11,7 +11,7 @@ fn scattered_moves_evict_the_oldest_history() {
         let to = GroupId(1 + turn % 2);
         master.apply(&Command::Move { slots: slots.clone(), to }, WallTime(0)).expect("accepted");
     }
-    let ranges: usize = master.history().map(|change| change.ranges.len()).sum();
+    let ranges: usize = master.history().map(|change| change.moved_ranges.len()).sum();
     assert!((HISTORY_ITEMS_MAX - slots.len()..=HISTORY_ITEMS_MAX).contains(&ranges), "{ranges}");
     let oldest = master.history().next().expect("some").epoch - 1;
     assert_eq!(master.map_at(oldest).map(|map| map.epoch), Some(oldest));
@@ -72,12 +72,12 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
     let corruptions: [fn(&mut Vec<Change>); 9] = [
         |history| history[0].epoch += 1,
         |history| drop(history.pop()),
-        |history| history[0].ranges[0].2 = GroupId(9),
-        |history| history[0].ranges[0].2 = META,
-        |history| history[0].ranges[0] = (7, 3, GroupId(1)),
-        |history| history[0].ranges[0] = (7, u16::MAX, GroupId(1)),
-        |history| history[0].ranges.clear(),
-        |history| history[0].groups.new.push(GroupId(8)),
+        |history| history[0].moved_ranges[0].2 = GroupId(9),
+        |history| history[0].moved_ranges[0].2 = META,
+        |history| history[0].moved_ranges[0] = (7, 3, GroupId(1)),
+        |history| history[0].moved_ranges[0] = (7, u16::MAX, GroupId(1)),
+        |history| history[0].moved_ranges.clear(),
+        |history| history[0].group_diff.new.push(GroupId(8)),
         |history| history[1].drain_diff.push(NodeId(8)),
     ];
     for (place, corrupt) in corruptions.into_iter().enumerate() {

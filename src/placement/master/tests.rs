@@ -392,7 +392,7 @@ fn input_order_does_not_affect_the_map() {
     let mut shuffled = |mut parts: MapParts| {
         random.shuffle(&mut parts.nodes);
         random.shuffle(&mut parts.groups);
-        random.shuffle(&mut parts.ranges);
+        random.shuffle(&mut parts.slot_ranges);
         for group in &mut parts.groups {
             random.shuffle(&mut group.members);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
-use super::capacity::{Stats, Utilization};
+use super::capacity::{CapacityStats, MemoryUtilization};
 use super::evacuation;
 use super::replica_placer::{PlacementOptions, improve_placement};
 use super::safety_check::{Initiator, SafetyViolation, check_safety};
@@ -23,19 +23,19 @@ pub struct MasterView<'a> {
     /// The node that leads the shard master.
     pub leader: NodeId,
     /// The groups whose actual members match the map.
-    pub settled_groups: &'a BTreeSet<GroupId>,
+    pub converged_groups: &'a BTreeSet<GroupId>,
 }
 
-/// A command ready to be logged, with the resulting map and the result of the safety check.
+/// A shard master command ready to be proposed, with the map that it produces and the result of its safety check.
 pub(super) struct AdjustedCommand {
     pub(super) command: Command,
-    pub(super) new_state: MapDraft,
+    pub(super) resulting_map: MapDraft,
     pub(super) check_result: Result<(), SafetyViolation>,
 }
 
 /// Adapts a command to group sizes and node health, if the cluster version allows. Invalid commands stay unchanged.
 pub(super) fn adjust_command(
-    stats: &Stats,
+    stats: &CapacityStats,
     view: MasterView<'_>,
     command: Command,
     initiator: Initiator,
@@ -43,7 +43,7 @@ pub(super) fn adjust_command(
     let (master, amends) = (view.master, view.version.rules().amends_placements());
     let fitted = |command: Command, after: MapDraft| {
         let check_result = check_safety(stats, master, &after, initiator);
-        AdjustedCommand { command, new_state: after, check_result }
+        AdjustedCommand { command, resulting_map: after, check_result }
     };
     if let Command::Arrange(layout) = command
         && amends
@@ -79,12 +79,12 @@ pub(super) fn adjust_command(
     let deferred = refitted(true);
     let would_end = || {
         !matches!(command, Command::Drain(_))
-            || evacuation::would_finish_drain(stats, &deferred.new_state)
+            || evacuation::would_finish_drain(stats, &deferred.resulting_map)
     };
     if deferred.check_result.is_ok() && would_end() { deferred } else { at_once }
 }
 
-/// Returns the `Arrange` command, amended so that it produces the map `after`.
+/// Returns the slot redistribution `command`, with the corrections that make it produce the shard map `after`.
 fn amend_layout_command(master: &Master, command: Command, after: &MapDraft) -> Command {
     match MapAmendment::from_diff(master.latest(), &after.map) {
         // No slot needs to move, so return a command that is rejected as `NoChange`. The original one might move slots.
@@ -93,30 +93,35 @@ fn amend_layout_command(master: &Master, command: Command, after: &MapDraft) -> 
     }
 }
 
-/// If the draft map `plain` gives slots to groups without a majority, returns a copy that uses only its other owners.
-fn avoid_quorumless_groups(stats: &Stats, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
+/// If the proposed map `plain` gives slots to groups without a quorum, returns a copy that divides the slots among its
+/// other slot-owning groups.
+fn avoid_quorumless_groups(
+    stats: &CapacityStats,
+    master: &Master,
+    plain: &MapDraft,
+) -> Option<MapDraft> {
     let (quorumless, others): (Vec<_>, Vec<_>) =
         plain.map.owning_groups().into_iter().partition(|it| stats.quorumless_groups.contains(it));
     (!quorumless.is_empty() && !others.is_empty()).then(|| {
         let mut draft = plain.clone();
-        draft.map.owners_mut().copy_from_slice(master.latest().owners());
-        assign_evenly(draft.map.owners_mut(), &others);
+        draft.map.slot_owners_mut().copy_from_slice(master.latest().owners());
+        assign_evenly(draft.map.slot_owners_mut(), &others);
         draft
     })
 }
 
 /// Returns the command to log for an automatic step, unless the step fails the safety check.
 pub(super) fn admit_step(
-    stats: &Stats,
+    stats: &CapacityStats,
     view: MasterView<'_>,
     command: Command,
 ) -> Result<Command, SafetyViolation> {
     let AdjustedCommand { command, check_result, .. } =
-        adjust_command(stats, view, command, Initiator::Cluster);
+        adjust_command(stats, view, command, Initiator::Automatic);
     check_result.map(|()| command)
 }
 
-/// Whether the command places replicas or slots by counts alone, rather than naming their destinations.
+/// Whether the command places replicas or slots by evening out their counts, rather than naming destinations.
 fn places_by_count(command: &Command) -> bool {
     match command {
         Command::Take(Step { action, .. }) => matches!(action, Action::ReinstateNode(_)),
@@ -127,7 +132,7 @@ fn places_by_count(command: &Command) -> bool {
 
 /// Puts all slots in one group, if `layout` asks for that and they fit. Unless the layout is pinned, the result must
 /// not be so full that the balancer would spread the slots again.
-fn gather_in_one_group(stats: &Stats, master: &Master, layout: Layout) -> Option<MapDraft> {
+fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -> Option<MapDraft> {
     let map = master.latest();
     let is_new = layout == Layout::New && map.has_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
@@ -138,12 +143,12 @@ fn gather_in_one_group(stats: &Stats, master: &Master, layout: Layout) -> Option
     let up = |group: &GroupInfo| {
         group.members.iter().filter(|it| !stats.down_nodes.contains(it)).count()
     };
-    // Prefer a group that already owns most or some slots, because fewer have to move.
+    // Prefer a group that already owns many slots, because fewer slots then have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));
     groups.sort_by_key(|group| Reverse((up(group), halves(group))));
     groups.into_iter().find_map(|group| {
         let mut draft = master.working_copy();
-        draft.map.owners_mut().fill(group.id);
+        draft.map.slot_owners_mut().fill(group.id);
         draft.map.layout = layout;
         let bytes = stats.sizes.by_group(&draft.map)[&group.id];
         let would_stay = layout == Layout::Pinned
@@ -151,7 +156,7 @@ fn gather_in_one_group(stats: &Stats, master: &Master, layout: Layout) -> Option
             || group
                 .members
                 .iter()
-                .all(|&node| stats.utilization(node, bytes) <= Utilization::HALF);
+                .all(|&node| stats.utilization(node, bytes) <= MemoryUtilization::HALF);
         // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
         let verdict = check_safety(stats, master, &draft, Initiator::Operator);
         (would_stay && matches!(verdict, Ok(()) | Err(SafetyViolation::UnknownSize(_))))

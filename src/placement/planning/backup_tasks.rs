@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use sunstar_base::NodeId;
 
 use super::plan_input::{NodeHealth, PlanInput};
-use super::report::BackupWork;
+use super::report::BackupTaskState;
 use crate::NodeTasks;
 
 /// The retry delays of a failed backup in seconds: on any node, and on the same node. Capped at the backup period.
 const BACKUP_RETRY_S: u64 = 10;
 const SAME_NODE_RETRY_S: u64 = 60;
 
-fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupWork)> {
+fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupTaskState)> {
     let work = |(&node, health): (&NodeId, &NodeHealth<'a>)| {
         if let NodeHealth::Up(_, state) = *health { Some((node, &state.backup)) } else { None }
     };
@@ -20,7 +20,7 @@ fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupWork)> {
 }
 
 /// Returns the seconds since a node's backup work failed, unless a backup has succeeded since.
-fn seconds_since_failure(input: &PlanInput<'_>, work: &BackupWork) -> Option<u64> {
+fn seconds_since_failure(input: &PlanInput<'_>, work: &BackupTaskState) -> Option<u64> {
     let success_ms = input.view.master.catalogue().last_success_ms();
     let (_, ago_s) = work.failure.as_ref()?;
     ((input.now.0 / 1_000).saturating_sub(1_000 * ago_s) >= success_ms).then_some(*ago_s)
@@ -51,7 +51,7 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks>
     workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_S));
     let last = catalogue.complete_backups().next().and_then(|it| it.node);
     let tidy = Some(catalogue.last_success_ms());
-    let needs_pruning = |&&(node, work): &&(NodeId, &BackupWork)| {
+    let needs_pruning = |&&(node, work): &&(NodeId, &BackupTaskState)| {
         Some(node) != last
             && work.tidied != tidy
             && catalogue.scheduled().any(|it| it.node == Some(node))

@@ -10,26 +10,26 @@ use super::sizes::SizeEstimates;
 use crate::{Policy, ShardMap};
 
 /// No change fills a node beyond this share of its memory.
-pub(super) const FULL_PERCENT: u64 = 90;
+pub(super) const MEMORY_PERCENT_MAX: u64 = 90;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Capacity {
+pub(super) struct MemoryCapacity {
     /// The size at which the node may reject writes, even after evicting everything that the policy allows.
     pub(super) bytes_max: u64,
     /// The size at which the node starts to evict keys or reject writes. Utilization is relative to this.
-    pub(super) soft_limit: u64,
+    pub(super) soft_limit_bytes: u64,
 }
 
-/// A fraction of a node's [`Capacity::soft_limit`], in units of 2^-64.
+/// A fraction of a node's [`MemoryCapacity::soft_limit_bytes`], in units of 2^-64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Utilization(pub(super) u128);
+pub(super) struct MemoryUtilization(pub(super) u128);
 
 /// The sizes, capacities and node health that a map change must respect, but that the map does not contain.
 #[derive(Debug)]
-pub(super) struct Stats {
+pub(super) struct CapacityStats {
     pub(super) sizes: SizeEstimates,
     /// The limits of the nodes that have reported, or that declared their memory when they joined.
-    pub(super) capacities: BTreeMap<NodeId, Capacity>,
+    pub(super) capacities: BTreeMap<NodeId, MemoryCapacity>,
     /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
     pub(super) leftover_sizes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down_nodes: BTreeSet<NodeId>,
@@ -37,18 +37,22 @@ pub(super) struct Stats {
     pub(super) quorumless_groups: BTreeSet<GroupId>,
 }
 
-impl Capacity {
+impl MemoryCapacity {
     pub(super) fn new(state: &NodeState, evictable: &EvictionEstimate) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        let evictable_bytes =
-            if state.evicts { evictable.min_bytes(whole / 100 * FULL_PERCENT) } else { 0 };
-        let bytes_max = whole.saturating_add((evictable_bytes / FULL_PERCENT).saturating_mul(100));
-        Self { bytes_max: bytes_max.min(state.memory), soft_limit: whole.max(1) }
+        let evictable_bytes = if state.evicts {
+            evictable.min_evictable_bytes(whole / 100 * MEMORY_PERCENT_MAX)
+        } else {
+            0
+        };
+        let bytes_max =
+            whole.saturating_add((evictable_bytes / MEMORY_PERCENT_MAX).saturating_mul(100));
+        Self { bytes_max: bytes_max.min(state.memory), soft_limit_bytes: whole.max(1) }
     }
 }
 
-impl Utilization {
-    /// The utilization up to which slots stay together and no data is moved to balance memory.
+impl MemoryUtilization {
+    /// The memory utilization (50 %) up to which slots stay in few groups and no data moves to balance memory.
     pub(super) const HALF: Self = Self(1 << 63);
 
     /// The utilization (75 %) above which data is moved off a node without delay.
@@ -69,11 +73,11 @@ impl Utilization {
     }
 }
 
-impl Stats {
+impl CapacityStats {
     /// Returns a node's limits. A node that has never reported is assumed to be as small as the smallest known node.
-    pub(super) fn capacity(&self, node: NodeId) -> Capacity {
+    pub(super) fn capacity(&self, node: NodeId) -> MemoryCapacity {
         let known = self.capacities.get(&node).or_else(|| self.capacities.values().min());
-        known.copied().unwrap_or(Capacity { bytes_max: u64::MAX, soft_limit: u64::MAX })
+        known.copied().unwrap_or(MemoryCapacity { bytes_max: u64::MAX, soft_limit_bytes: u64::MAX })
     }
 
     /// The nodes that may be given a replica now.
@@ -83,28 +87,28 @@ impl Stats {
         policy.eligible_nodes(map).into_iter().filter(is_available).collect()
     }
 
-    pub(super) fn utilization(&self, node: NodeId, bytes: u64) -> Utilization {
-        Utilization::from_ratio(bytes, self.capacity(node).soft_limit.into())
+    pub(super) fn utilization(&self, node: NodeId, bytes: u64) -> MemoryUtilization {
+        MemoryUtilization::from_ratio(bytes, self.capacity(node).soft_limit_bytes.into())
     }
 
-    /// Returns a node's memory use, including leftover replicas, if the map assigns it `bytes`.
-    pub(super) fn used_bytes(&self, node: NodeId, bytes: u64) -> u64 {
+    /// Returns a node's memory use: `bytes` of assigned replicas, plus unassigned replicas not yet deleted.
+    pub(super) fn node_memory_used(&self, node: NodeId, bytes: u64) -> u64 {
         bytes + self.leftover_sizes.get(&node).map_or(0, |it| it.values().sum())
     }
 
-    /// Returns the size of an undeleted old replica of `group` on `node`, up to `bytes`. [`Self::used_bytes`] counts it.
+    /// Returns the size of an undeleted old replica of `group` on `node`, up to `bytes`. [`Self::node_memory_used`] counts it.
     pub(super) fn leftover_bytes(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
         self.leftover_sizes.get(&node).and_then(|it| it.get(&group)).map_or(0, |&it| it.min(bytes))
     }
 
-    /// Whether the map may assign `bytes` in total to `node`.
+    /// Whether `node` has enough memory for replicas of `bytes` in total.
     pub(super) fn fits(&self, node: NodeId, bytes: u64) -> bool {
         self.free_bytes(node, bytes).is_some()
     }
 
     /// Returns how much more `node` may be assigned beyond `bytes`, or `None` if `bytes` already exceeds its limit.
     pub(super) fn free_bytes(&self, node: NodeId, bytes: u64) -> Option<u64> {
-        (self.capacity(node).bytes_max / 100 * FULL_PERCENT)
-            .checked_sub(self.used_bytes(node, bytes))
+        (self.capacity(node).bytes_max / 100 * MEMORY_PERCENT_MAX)
+            .checked_sub(self.node_memory_used(node, bytes))
     }
 }

@@ -8,17 +8,20 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::Stats;
+use super::capacity::CapacityStats;
 use super::safety_check::non_lane_groups;
 use super::split::{GroupSplit, with_member_replaced};
 use crate::draft::MapDraft;
 use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};
 
-/// The maximum number of steps simulated to predict whether a drain completes.
-const SIMULATED_STEPS_MAX: usize = 256;
+/// The maximum number of shard map changes simulated to predict whether a node can be fully drained.
+const DRAIN_LOOKAHEAD_STEPS: usize = 256;
 
 /// Returns the replicas that are still on draining nodes, largest first.
-pub(super) fn to_drain<'a>(stats: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupInfo, NodeId)> {
+pub(super) fn to_drain<'a>(
+    stats: &CapacityStats,
+    map: &'a ShardMap,
+) -> Vec<(&'a GroupInfo, NodeId)> {
     let drained = |group: &'a GroupInfo| {
         group.members.iter().filter(|it| map.draining.contains(it)).map(move |&node| (group, node))
     };
@@ -32,8 +35,8 @@ pub(super) fn to_drain<'a>(stats: &Stats, map: &'a ShardMap) -> Vec<(&'a GroupIn
 
 /// The group sizes and the nodes' free memory under one map. Computed once for all replicas of a node, because that
 /// takes a pass over all slots and groups.
-pub(super) struct Evacuation<'a> {
-    stats: &'a Stats,
+pub(super) struct EvacuationPlanner<'a> {
+    stats: &'a CapacityStats,
     map: &'a ShardMap,
     policy: &'a Policy,
     group_bytes: BTreeMap<GroupId, u64>,
@@ -41,8 +44,8 @@ pub(super) struct Evacuation<'a> {
     free_bytes: BTreeMap<NodeId, u64>,
 }
 
-impl<'a> Evacuation<'a> {
-    pub(super) fn new(stats: &'a Stats, map: &'a ShardMap, policy: &'a Policy) -> Self {
+impl<'a> EvacuationPlanner<'a> {
+    pub(super) fn new(stats: &'a CapacityStats, map: &'a ShardMap, policy: &'a Policy) -> Self {
         let group_bytes = stats.sizes.by_group(map);
         let held = bytes_by_node(map, &group_bytes);
         let free_on =
@@ -57,7 +60,7 @@ impl<'a> Evacuation<'a> {
         let Self { stats, map, policy, .. } = *self;
         let bytes = self.group_bytes.get(&group.id).copied().unwrap_or(0);
         let mut targets: Vec<_> = self.free_bytes.keys().copied().collect();
-        targets.retain(|&to| policy.may_replace(&group.members, from, to));
+        targets.retain(|&to| policy.swap_keeps_zones(&group.members, from, to));
         let free_on = |node: NodeId| self.free_bytes[&node];
         let to = targets.iter().copied().max_by_key(|&node| free_on(node))?;
         let members = with_member_replaced(&group.members, from, to);
@@ -78,14 +81,14 @@ impl<'a> Evacuation<'a> {
     }
 }
 
-/// Whether evacuation steps would empty all draining nodes, assuming that no size changes.
-pub(super) fn would_finish_drain(stats: &Stats, draft: &MapDraft) -> bool {
+/// Whether automatic moves would get every replica off the draining nodes, assuming constant data sizes.
+pub(super) fn would_finish_drain(stats: &CapacityStats, draft: &MapDraft) -> bool {
     let mut draft = draft.clone();
     draft.policy.is_paused = false;
-    for _ in 0..SIMULATED_STEPS_MAX {
+    for _ in 0..DRAIN_LOOKAHEAD_STEPS {
         let Some(&(group, from)) = to_drain(stats, &draft.map).first() else { return true };
         let Some((reason, action)) =
-            Evacuation::new(stats, &draft.map, &draft.policy).next_step(group, from)
+            EvacuationPlanner::new(stats, &draft.map, &draft.policy).next_step(group, from)
         else {
             return false;
         };

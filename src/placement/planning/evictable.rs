@@ -44,7 +44,7 @@ impl EvictionEstimate {
     }
 
     /// Returns the minimum evictable bytes on a node with `kept` unevictable bytes; `u64::MAX` if all such data fits.
-    pub(super) fn min_bytes(&self, mut kept: u64) -> u64 {
+    pub(super) fn min_evictable_bytes(&self, mut kept: u64) -> u64 {
         let mut sum = 0;
         for group in &self.0 {
             if kept < group.unevictable {

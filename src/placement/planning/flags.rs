@@ -3,13 +3,13 @@
 use super::admission::{adjust_command, admit_step};
 use super::plan_input::{NodeHealth, PlanInput};
 use super::safety_check::Initiator;
-use crate::{Command, Overrides, PolicyChange};
+use crate::{Command, PolicyChange, PolicyOverrides};
 
 /// Returns the changed flags on which all nodes agree, ignoring nodes that are down.
-fn changed_flags(input: &PlanInput<'_>) -> Overrides {
+fn changed_flags(input: &PlanInput<'_>) -> PolicyOverrides {
     let mut all = input.health.values().filter_map(|health| match health {
         NodeHealth::Up(_, state) => Some(state.flags.clone()),
-        NodeHealth::NotReporting => Some(Overrides::default()),
+        NodeHealth::NotReporting => Some(PolicyOverrides::default()),
         NodeHealth::Down(_) => None,
     });
     let first = all.next().unwrap_or_default();
@@ -33,7 +33,7 @@ pub(super) fn wait_reason(input: &PlanInput<'_>) -> Option<String> {
     if up < needed {
         return Some(format!("--replicas {replicas} takes effect once {needed} nodes are up"));
     }
-    let settings = Overrides { replicas: Some(replicas), ..Overrides::default() };
+    let settings = PolicyOverrides { replicas: Some(replicas), ..PolicyOverrides::default() };
     let command = Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() });
     let violation = admit_step(input.stats, input.view, command).err()?;
     Some(format!("--replicas {replicas} has no effect, because {violation}"))
@@ -51,5 +51,5 @@ pub(super) fn policy_change(input: &PlanInput<'_>) -> Option<Command> {
     let change = PolicyChange { settings, zones: zones.collect(), ..PolicyChange::default() };
     let change = Some(change).filter(|it| *it != PolicyChange::default())?;
     let command = Command::SetPolicy(PolicyChange { is_from_flags: true, ..change });
-    Some(adjust_command(input.stats, input.view, command, Initiator::Cluster).command)
+    Some(adjust_command(input.stats, input.view, command, Initiator::Automatic).command)
 }

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, GroupId, NodeId};
 
 use super::formatting::{join, mebibytes};
-use super::plan_input::{COPY_DELAY, NodeHealth, PlanInput, Proposal};
+use super::plan_input::{COPY_DEBOUNCE_DELAY, NodeHealth, PlanInput, ProposedStep};
 use super::split::{GroupSplit, may_move_slots};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
-/// The default size limit of a group once the slots are spread. A core loads this much in about a minute.
-const DEFAULT_BYTES_MAX: u64 = 8 << 30;
+/// A group's default size limit once several groups own slots. A restarting core loads this in about a minute.
+const DEFAULT_GROUP_BYTES_MAX: u64 = 8 << 30;
 
 /// Proposes the next step in splitting the largest splittable group that exceeds the size limit.
-pub(super) fn split_largest(input: &PlanInput<'_>) -> Option<Proposal> {
+pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let (bytes_max, map) = (size_limit(input)?, input.map);
-    // Working memory and slots that are leaving do not count, since no split would move them.
+    // Count only owned slots: splitting a group moves neither its working memory nor slots already migrating away.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
         *sizes.entry(group).or_default() += input.stats.sizes.range_bytes((first, last));
@@ -30,7 +30,7 @@ pub(super) fn split_largest(input: &PlanInput<'_>) -> Option<Proposal> {
         let (what, action) = split_group(input, info, bytes, bytes_max)?;
         let [size, most] = [bytes, bytes_max].map(mebibytes);
         let reason = format!("{group} holds {size}, and a group is to hold {most}: {what}");
-        Some(Proposal { reason, action, delay: COPY_DELAY })
+        Some(ProposedStep { reason, action, delay: COPY_DEBOUNCE_DELAY })
     })
 }
 
@@ -40,7 +40,7 @@ fn size_limit(input: &PlanInput<'_>) -> Option<u64> {
         NodeHealth::Up(_, state) => state.group_bytes_max,
         _ => None,
     });
-    named.min().or_else(|| (input.slot_counts.len() > 1).then_some(DEFAULT_BYTES_MAX))
+    named.min().or_else(|| (input.slot_counts.len() > 1).then_some(DEFAULT_GROUP_BYTES_MAX))
 }
 
 fn split_group(
@@ -92,7 +92,7 @@ fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, C
     for group in input.groups().filter(|it| input.slot_counts.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
             *loads.entry(home_core(input, group.id, node)).or_default() +=
-                input.footprint(group.id).bytes;
+                input.group_footprint(group.id).bytes;
         }
     }
     loads

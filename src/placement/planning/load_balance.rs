@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId};
 
-use super::plan_input::{NodeHealth, PlanInput, Proposal};
+use super::plan_input::{NodeHealth, PlanInput, ProposedStep};
 use super::split;
 use crate::{Action, GroupInfo};
 
-/// The least load that a step must take off the busiest node, in percent and in commands per second.
+/// The minimum by which a balancing move must cut the busiest node's load, in percent and in commands per second.
 const LOAD_DROP_PERCENT_MIN: u64 = 20;
-const RATE_DROP_MIN: u64 = 500;
+const COMMAND_RATE_DROP_MIN: u64 = 500;
 
 /// The core utilization that a node must reach before its hot slots are moved.
 const BUSY_CORE_PERCENT: u64 = 50;
-/// Limits the total size of the hot slots moved in one step to their group's size divided by this number.
+/// One load-balancing step moves hot slots of at most 1/N of their group's size.
 const HOT_SLOT_BYTES_DIVISOR: u64 = 8;
 
 /// How long a load imbalance must persist. It is longer than for memory, because load fluctuates more.
-const LOAD_STEP_DELAY: Micros = Micros::from_secs(30);
+const LOAD_DEBOUNCE_DELAY: Micros = Micros::from_secs(30);
 
 /// The commands per second of the groups that each node is the preferred leader of.
 struct LeaderLoads<'a> {
@@ -29,7 +29,7 @@ struct LeaderLoads<'a> {
 }
 
 /// Proposes a step that clearly reduces the busiest node's load, if there is one.
-pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<Proposal> {
+pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let mut rate_by_node: BTreeMap<_, _> =
         input.candidates().into_iter().map(|node| (node, 0)).collect();
     for group in &input.map.groups {
@@ -44,7 +44,7 @@ pub(super) fn balance_load(input: &PlanInput<'_>) -> Option<Proposal> {
     let loads = LeaderLoads { plan_input: input, rate_by_node, busiest_node: busiest };
     let (what, action) = loads.change_leader(&groups).or_else(|| loads.move_hot_slots(&groups))?;
     let reason = format!("{busiest} leads {most} commands a second: {what}");
-    Some(Proposal { reason, action, delay: LOAD_STEP_DELAY })
+    Some(ProposedStep { reason, action, delay: LOAD_DEBOUNCE_DELAY })
 }
 
 fn load_rate(input: &PlanInput<'_>, group: &GroupInfo) -> u64 {
@@ -56,7 +56,8 @@ impl LeaderLoads<'_> {
     fn peak_reduction(&self, commands: u64, to: NodeId) -> Option<u64> {
         let most = self.rate_by_node[&self.busiest_node];
         let gain = commands.min(most.checked_sub(self.rate_by_node.get(&to)? + commands)?);
-        (gain >= RATE_DROP_MIN && gain * 100 >= most * LOAD_DROP_PERCENT_MIN).then_some(gain)
+        (gain >= COMMAND_RATE_DROP_MIN && gain * 100 >= most * LOAD_DROP_PERCENT_MIN)
+            .then_some(gain)
     }
 
     fn change_leader(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
@@ -78,7 +79,7 @@ impl LeaderLoads<'_> {
         let input = self.plan_input;
         let NodeHealth::Up(_, state) = input.health[&self.busiest_node] else { return None };
         let from = groups.iter().max_by_key(|group| load_rate(input, group))?.id;
-        // Move hot slots only to groups that already own slots, because `Forecast` decides whether to use more groups.
+        // Move hot slots only to groups that already own slots, because `LoadForecast` decides whether to use more groups.
         let may_shift = |group| {
             split::may_move_slots(input.map, input.policy, group) && !input.map.has_lanes(group)
         };
@@ -92,7 +93,7 @@ impl LeaderLoads<'_> {
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
         let wanted = (self.rate_by_node[&self.busiest_node] - least) / 2;
-        let allowed = input.footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR;
+        let allowed = input.group_footprint(from).bytes / HOT_SLOT_BYTES_DIVISOR;
         let (mut moved, mut bytes) = (0, 0);
         parts.retain(|part| {
             let fits = part.commands > 0

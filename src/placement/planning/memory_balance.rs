@@ -11,57 +11,58 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::admission::MasterView;
-use super::capacity::Utilization;
+use super::capacity::MemoryUtilization;
 use super::formatting::{join, mebibytes};
-use super::group_size::split_largest;
-use super::plan_input::{COPY_DELAY, Footprint, PlanInput, Proposal};
+use super::group_size::split_largest_group;
+use super::plan_input::{COPY_DEBOUNCE_DELAY, DataFootprint, PlanInput, ProposedStep};
 use super::safety_check::{Initiator, check_safety};
 use super::split::{GroupSplit, with_member_replaced};
 use crate::{Action, Command, GroupInfo, Layout, MapAmendment};
 
 /// The tolerated difference in memory use between two nodes, in percent and in bytes.
-const GAP_TOLERANCE_PERCENT: u128 = 15;
-const GAP_BYTES_MIN: u64 = 256 << 10;
+const IMBALANCE_PERCENT_MIN: u128 = 15;
+const IMBALANCE_BYTES_MIN: u64 = 256 << 10;
 
 /// The maximum number of balancing steps in one log entry. Planning them blocks the shard master's core.
 const BATCH_STEPS_MAX: usize = 64;
 
 /// A memory imbalance between two nodes: `fuller_node` has a clearly higher utilization than the target node.
-struct MemoryGap<'a> {
+struct MemoryImbalance<'a> {
     input: &'a PlanInput<'a>,
-    footprints: &'a BTreeMap<NodeId, Footprint>,
+    node_footprints: &'a BTreeMap<NodeId, DataFootprint>,
     fuller_node: NodeId,
     target_node: NodeId,
     /// Twice the bytes that must move for the two nodes to be equally full.
-    bytes: u64,
+    gap_bytes: u64,
 }
 
 /// Proposes a step that reduces the largest reducible memory imbalance, if a node is full enough to justify it.
-pub(super) fn balance_memory(input: &PlanInput<'_>) -> Option<Proposal> {
-    // A manual layout is meant to use all nodes, so balance it even at low memory utilization.
+pub(super) fn balance_memory(input: &PlanInput<'_>) -> Option<ProposedStep> {
+    // An operator who distributes slots manually wants all nodes used, so balance even at low memory utilization.
     let is_manual = input.map.layout == Layout::Manual;
-    offload_node(input, if is_manual { Utilization(0) } else { Utilization::HALF })
+    offload_node(input, if is_manual { MemoryUtilization(0) } else { MemoryUtilization::HALF })
 }
 
 /// Merges the balancing step `first` and its follow-up steps into one command, if the cluster version supports that.
-pub(super) fn batch_steps(input: &PlanInput<'_>, first: &Proposal) -> Option<Command> {
+pub(super) fn merge_balance_steps(input: &PlanInput<'_>, first: &ProposedStep) -> Option<Command> {
     let PlanInput { map, stats, view: MasterView { master, version, .. }, .. } = *input;
     if !version.rules().amends_placements() || map.layout == Layout::Manual {
         return None;
     }
     let mut draft = master.working_copy();
     draft.apply(&first.to_command(map)).ok()?;
-    check_safety(stats, master, &draft, Initiator::Cluster).ok()?;
+    check_safety(stats, master, &draft, Initiator::Automatic).ok()?;
     let (plain, is_for_memory) = (draft.map.clone(), balance_memory(input).is_some());
     for _ in 1..BATCH_STEPS_MAX {
         let then = input.with_draft(&draft);
-        // Once several groups own slots, balance across all nodes, because that postpones the next move the longest.
-        let floor = if then.slot_counts.len() > 1 { Utilization(0) } else { Utilization::HALF };
+        // Once several groups own slots, balance even nodes with low memory use, so that the next move is needed later.
+        let floor =
+            if then.slot_counts.len() > 1 { MemoryUtilization(0) } else { MemoryUtilization::HALF };
         let narrowing = is_for_memory.then(|| offload_node(&then, floor)).flatten();
-        let Some(step) = narrowing.or_else(|| split_largest(&then)) else { break };
+        let Some(step) = narrowing.or_else(|| split_largest_group(&then)) else { break };
         let mut next = draft.clone();
         if next.apply(&step.to_command(map)).is_err()
-            || check_safety(stats, master, &next, Initiator::Cluster).is_err()
+            || check_safety(stats, master, &next, Initiator::Automatic).is_err()
         {
             break;
         }
@@ -76,37 +77,39 @@ pub(super) fn batch_steps(input: &PlanInput<'_>, first: &Proposal) -> Option<Com
     } else {
         format!("{}, and so on, until the keys are in {owners}", first.reason)
     };
-    Some(Proposal { reason, ..first.clone() }.to_command(map).with_amendment(Some(amendment)))
+    Some(ProposedStep { reason, ..first.clone() }.to_command(map).with_amendment(Some(amendment)))
 }
 
-/// Proposes a step that moves data off a node that is fuller than `floor`.
-fn offload_node(input: &PlanInput<'_>, floor: Utilization) -> Option<Proposal> {
+/// Proposes a shard map change that moves data off a node whose memory utilization exceeds `floor`.
+fn offload_node(input: &PlanInput<'_>, floor: MemoryUtilization) -> Option<ProposedStep> {
     let (held, mut nodes) = (&input.node_footprints(), input.candidates());
     let share = |node: NodeId| input.stats.utilization(node, held[&node].bytes);
     // Among equally full nodes, such as empty ones, the largest comes first.
-    nodes.sort_by_key(|&node| (share(node), u64::MAX - input.stats.capacity(node).soft_limit));
+    nodes
+        .sort_by_key(|&node| (share(node), u64::MAX - input.stats.capacity(node).soft_limit_bytes));
     nodes.iter().rev().take_while(|&&from| share(from) > floor).find_map(|&from| {
         let is_movable =
             |it: &&GroupInfo| it.members.contains(&from) && !input.policy.skips_balancing(it.id);
         let groups: Vec<_> = input.map.groups.iter().filter(is_movable).collect();
         let is_emptier =
-            |&&to: &&NodeId| share(to).0 * 100 < share(from).0 * (100 - GAP_TOLERANCE_PERCENT);
+            |&&to: &&NodeId| share(to).0 * 100 < share(from).0 * (100 - IMBALANCE_PERCENT_MIN);
         let emptier = nodes.iter().take_while(is_emptier);
-        let gaps = emptier.map(|&to| MemoryGap::between_nodes(input, held, from, to));
-        gaps.filter(|gap| gap.bytes >= GAP_BYTES_MIN).find_map(|gap| gap.propose_step(&groups))
+        let gaps = emptier.map(|&to| MemoryImbalance::between_nodes(input, held, from, to));
+        gaps.filter(|gap| gap.gap_bytes >= IMBALANCE_BYTES_MIN)
+            .find_map(|gap| gap.propose_step(&groups))
     })
 }
 
-impl<'a> MemoryGap<'a> {
+impl<'a> MemoryImbalance<'a> {
     fn between_nodes(
         input: &'a PlanInput<'a>,
-        footprints: &'a BTreeMap<NodeId, Footprint>,
+        node_footprints: &'a BTreeMap<NodeId, DataFootprint>,
         fuller_node: NodeId,
         target_node: NodeId,
     ) -> Self {
-        let gap = Self { input, footprints, fuller_node, target_node, bytes: 0 };
+        let gap = Self { input, node_footprints, fuller_node, target_node, gap_bytes: 0 };
         Self {
-            bytes: 2 * footprints[&fuller_node]
+            gap_bytes: 2 * node_footprints[&fuller_node]
                 .bytes
                 .saturating_sub(gap.balanced_bytes(fuller_node, &[fuller_node, target_node])),
             ..gap
@@ -115,57 +118,64 @@ impl<'a> MemoryGap<'a> {
 
     /// Returns the bytes that `node` would hold if all `peers` were equally full.
     fn balanced_bytes(&self, node: NodeId, peers: &[NodeId]) -> u64 {
-        let whole = |node: &NodeId| u128::from(self.input.stats.capacity(*node).soft_limit);
-        let bytes: u64 = peers.iter().map(|it| self.footprints[it].bytes).sum();
+        let whole = |node: &NodeId| u128::from(self.input.stats.capacity(*node).soft_limit_bytes);
+        let bytes: u64 = peers.iter().map(|it| self.node_footprints[it].bytes).sum();
         let fair = u128::from(bytes) * whole(&node) / peers.iter().map(whole).sum::<u128>();
         u64::try_from(fair).expect("a part of the bytes")
     }
 
     /// Returns the memory utilization of `node` with `more` additional bytes.
-    fn utilization(&self, node: NodeId, more: u64) -> Utilization {
-        self.input.stats.utilization(node, self.footprints[&node].bytes + more)
+    fn utilization(&self, node: NodeId, more: u64) -> MemoryUtilization {
+        self.input.stats.utilization(node, self.node_footprints[&node].bytes + more)
     }
 
-    fn propose_step(&self, groups: &[&GroupInfo]) -> Option<Proposal> {
+    fn propose_step(&self, groups: &[&GroupInfo]) -> Option<ProposedStep> {
         let Self { input, fuller_node: from, target_node: to, .. } = *self;
         let may_go = |it: &&&GroupInfo| {
             let is_up = it.members.iter().all(|node| !input.stats.down_nodes.contains(node));
-            is_up && input.policy.may_replace(&it.members, from, to)
+            is_up && input.policy.swap_keeps_zones(&it.members, from, to)
         };
-        let mut groups: Vec<_> =
-            groups.iter().filter(may_go).map(|&it| (input.footprint(it.id).bytes, it)).collect();
-        groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.bytes / 2));
+        let mut groups: Vec<_> = groups
+            .iter()
+            .filter(may_go)
+            .map(|&it| (input.group_footprint(it.id).bytes, it))
+            .collect();
+        groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.gap_bytes / 2));
         let whole = groups.iter().find_map(|&(bytes, group)| self.move_replica(group, bytes));
         let (what, action) =
             whole.or_else(|| groups.iter().find_map(|it| self.split_group(it.1)))?;
         let [most, least] = [from, to].map(|node| {
             format!(
                 "{} ({}%)",
-                mebibytes(self.footprints[&node].bytes),
+                mebibytes(self.node_footprints[&node].bytes),
                 self.utilization(node, 0).percent()
             )
         });
         let reason = format!("{from} holds {most} and {to} {least}: {what}");
-        let delay =
-            if self.utilization(from, 0) > Utilization::CRITICAL { Micros(0) } else { COPY_DELAY };
-        Some(Proposal { reason, action, delay })
+        let delay = if self.utilization(from, 0) > MemoryUtilization::CRITICAL {
+            Micros(0)
+        } else {
+            COPY_DEBOUNCE_DELAY
+        };
+        Some(ProposedStep { reason, action, delay })
     }
 
-    /// Whether moving `bytes` helps: the target must stay below the source's old utilization by a quarter of the gap.
+    /// Whether moving `bytes` reduces the memory imbalance: the target node's utilization must stay below the source's
+    /// current one by a quarter of their current difference.
     fn is_worth_moving(&self, bytes: u64) -> bool {
         let [most, least] =
             [self.fuller_node, self.target_node].map(|node| self.utilization(node, 0).0);
-        bytes >= (self.footprints[&self.fuller_node].bytes / 100).max(1)
+        bytes >= (self.node_footprints[&self.fuller_node].bytes / 100).max(1)
             && self.utilization(self.target_node, bytes).0 <= most - (most - least) / 4
             && self
                 .input
                 .stats
-                .fits(self.target_node, self.footprints[&self.target_node].bytes + bytes)
+                .fits(self.target_node, self.node_footprints[&self.target_node].bytes + bytes)
     }
 
     /// Whether a recent automatic step may be reversed before its cooldown ends, because a node is filling up.
     fn may_undo_step(&self) -> bool {
-        self.utilization(self.fuller_node, 0) > Utilization::HALF
+        self.utilization(self.fuller_node, 0) > MemoryUtilization::HALF
     }
 
     fn would_undo_recent_move(&self, group: &GroupInfo) -> bool {
@@ -200,7 +210,7 @@ impl<'a> MemoryGap<'a> {
             .input
             .recently_moved_from(split.existing_destination().filter(|_| !self.may_undo_step()));
         let selection = split.select_slots(self.bytes_to_move(), &excluded);
-        let gains = self.is_worth_moving(selection.bytes) && selection.bytes >= self.bytes / 8;
+        let gains = self.is_worth_moving(selection.bytes) && selection.bytes >= self.gap_bytes / 8;
         (gains && !self.would_undo_recent_move(group)).then(|| split.next_step(selection))?
     }
 
@@ -211,7 +221,7 @@ impl<'a> MemoryGap<'a> {
         let peers: Vec<_> =
             self.input.candidates().into_iter().filter(|it| zones.contains(&zone_of(it))).collect();
         let [above, below] = [self.fuller_node, self.target_node]
-            .map(|it| self.footprints[&it].bytes.abs_diff(self.balanced_bytes(it, &peers)));
-        above.min(below).clamp(self.bytes / 4, self.bytes / 2)
+            .map(|it| self.node_footprints[&it].bytes.abs_diff(self.balanced_bytes(it, &peers)));
+        above.min(below).clamp(self.gap_bytes / 4, self.gap_bytes / 2)
     }
 }

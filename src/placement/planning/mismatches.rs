@@ -22,7 +22,10 @@ enum MismatchCause {
 }
 
 /// Describes the membership differences, with one sentence for each node and cause.
-pub(super) fn mismatches(map: &ShardMap, health: &BTreeMap<NodeId, NodeHealth<'_>>) -> Vec<String> {
+pub(super) fn describe_mismatches(
+    map: &ShardMap,
+    health: &BTreeMap<NodeId, NodeHealth<'_>>,
+) -> Vec<String> {
     let states: Vec<(NodeId, &NodeState)> = health
         .iter()
         .filter_map(
@@ -105,13 +108,13 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Returns the membership mismatches of g1 on three nodes, where n1 reports `state` and n3 is down if `is_down`.
+    /// Describes how group 1's members differ from the map if node 1 reports `state`. `is_down` takes node 3 down.
     fn mismatches_for(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
             (ShardMap::initial((1..=3).map(node_info).collect(), 1).unwrap(), NodeState::default());
         let third = if is_down { NodeHealth::Down(9) } else { NodeHealth::Up(9, &silent) };
         let health = [NodeHealth::Up(9, state), NodeHealth::Up(9, &silent), third];
-        mismatches(&map, &node_ids(&[1, 2, 3]).into_iter().zip(health).collect())
+        describe_mismatches(&map, &node_ids(&[1, 2, 3]).into_iter().zip(health).collect())
     }
 
     #[test]

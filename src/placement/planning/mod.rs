@@ -38,6 +38,6 @@ mod zones;
 
 pub use admission::MasterView;
 pub use formatting::mebibytes;
-pub use report::{BackupWork, GroupUsage, MemberMismatch, NodeState, PlanStatus, RangeUsage};
+pub use report::{BackupTaskState, GroupUsage, MemberMismatch, NodeState, PlanStatus, RangeUsage};
 pub use safety_check::SafetyViolation;
-pub use supervisor::{Request, Supervisor, Verdict};
+pub use supervisor::{AdmissionVerdict, OperatorRequest, Supervisor};

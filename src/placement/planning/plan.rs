@@ -1,22 +1,22 @@
-//! Chooses the next automatic step by priority, and decides when no step is safe.
+//! Chooses the next automatic repair or balancing change by priority, and decides when no change is safe.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, NodeId};
 
 use super::admission::admit_step;
-use super::capacity::Utilization;
+use super::capacity::MemoryUtilization;
 use super::formatting::join;
-use super::plan_input::{NodeHealth, PlanInput, Proposal};
+use super::plan_input::{NodeHealth, PlanInput, ProposedStep};
 use super::{group_size, load_balance, memory_balance, mismatches, repair, zones};
 use crate::{Command, GroupInfo, META, Step};
 
 /// How many seconds all nodes must have been up before balancing starts.
 const STABLE_UPTIME_S: u64 = 4;
 
-/// The next automatic step, the nodes to readmit, and the reasons why other work is blocked.
+/// The planner's result: the next automatic map change, the nodes to readmit, and why other changes must wait.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct PlacementPlan {
     pub(super) next_step: Option<CheckedStep>,
     /// The nodes to readmit with their new data directories; see [`NodeTasks::readmit`](crate::NodeTasks::readmit).
     pub(super) nodes_to_readmit: Vec<NodeId>,
@@ -24,16 +24,16 @@ pub(super) struct Plan {
     pub(super) wait_reasons: Vec<String>,
 }
 
-/// An automatic step that has passed the safety check.
+/// An automatic shard map change that has passed the memory and fault tolerance checks.
 #[derive(Clone, Debug)]
 pub(super) struct CheckedStep {
     pub(super) command: Command,
-    /// How long the step must remain necessary before it is taken; see [`Proposal::delay`].
-    pub(super) delay: Micros,
+    /// How long the step must remain necessary before it is taken; see [`ProposedStep::delay`].
+    pub(super) debounce_delay: Micros,
 }
 
-/// A function that proposes a step, and appends the reasons why other steps are blocked.
-type StepFinder = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<Proposal>;
+/// A function that proposes an automatic shard map change, and appends the reasons why other changes must wait.
+type ProposeStepFn = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<ProposedStep>;
 
 impl CheckedStep {
     pub(super) fn description(&self) -> Option<String> {
@@ -45,7 +45,7 @@ impl CheckedStep {
     }
 }
 
-impl Plan {
+impl PlacementPlan {
     pub(super) fn compute(input: &PlanInput<'_>) -> Self {
         if let Some(doubt) = reason_to_pause(input) {
             return Self {
@@ -58,7 +58,7 @@ impl Plan {
         let is_down = |&node: &NodeId| input.downtime_s(node).is_some();
         let is_whole = !input.groups().flat_map(|group| &group.members).any(is_down);
         // While any replica is down, only repairs and drains run.
-        let finders: &[StepFinder] = if is_whole {
+        let finders: &[ProposeStepFn] = if is_whole {
             &[
                 repair::propose_repair,
                 repair::continue_drain,
@@ -75,7 +75,7 @@ impl Plan {
             .iter()
             .find_map(|finder| validate_proposal(input, &finder(input, &mut waits)?, &mut waits))
             .or_else(|| propose_balancing(input, is_whole, &mut waits));
-        waits.extend(mismatches::mismatches(input.map, &input.health));
+        waits.extend(mismatches::describe_mismatches(input.map, &input.health));
         Self { next_step, nodes_to_readmit, wait_reasons: waits }
     }
 }
@@ -104,11 +104,11 @@ fn reason_to_pause(input: &PlanInput<'_>) -> Option<String> {
 
 fn validate_proposal(
     input: &PlanInput<'_>,
-    step: &Proposal,
+    step: &ProposedStep,
     waits: &mut Vec<String>,
 ) -> Option<CheckedStep> {
     match admit_step(input.stats, input.view, step.to_command(input.map)) {
-        Ok(command) => Some(CheckedStep { command, delay: step.delay }),
+        Ok(command) => Some(CheckedStep { command, debounce_delay: step.delay }),
         Err(violation) => {
             waits.push(format!("{}; but {violation}", step.reason));
             None
@@ -124,8 +124,8 @@ fn propose_balancing(
     waits: &mut Vec<String>,
 ) -> Option<CheckedStep> {
     let balances = input.policy.balances;
-    // A nearly full node is about to reject writes, so balancing then waits only for accurate sizes.
-    let is_urgent = input.fullest_node()?.0 > Utilization::CRITICAL;
+    // A nearly full node will soon reject writes, so balancing is urgent and waits only for accurate size reports.
+    let is_urgent = input.fullest_node()?.0 > MemoryUtilization::CRITICAL;
     let is_idle =
         |group: &GroupInfo| group.id != META && !input.slot_counts.contains_key(&group.id);
     let is_degraded = |group: &GroupInfo| {
@@ -143,7 +143,7 @@ fn propose_balancing(
     let is_settled = |group: &&GroupInfo| {
         let is_current =
             input.group_usage.get(&group.id).is_some_and(|it| it.epoch == input.map.epoch);
-        input.view.settled_groups.contains(&group.id) && (is_current || group.id == META)
+        input.view.converged_groups.contains(&group.id) && (is_current || group.id == META)
             || is_idle(group) && is_degraded(group)
             || is_urgent && !input.slot_counts.contains_key(&group.id)
     };
@@ -154,10 +154,10 @@ fn propose_balancing(
     } else if !moving.is_empty() {
         waits.push(format!("balancing waits for the last change in {}", join(moving)));
     } else if let Some(step) =
-        memory_balance::balance_memory(input).or_else(|| group_size::split_largest(input))
+        memory_balance::balance_memory(input).or_else(|| group_size::split_largest_group(input))
     {
-        let all = memory_balance::batch_steps(input, &step);
-        let all = all.map(|command| CheckedStep { command, delay: step.delay });
+        let all = memory_balance::merge_balance_steps(input, &step);
+        let all = all.map(|command| CheckedStep { command, debounce_delay: step.delay });
         return all.or_else(|| validate_proposal(input, &step, waits));
     } else if balances && is_whole {
         return validate_proposal(input, &load_balance::balance_load(input)?, waits);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
 use super::admission::MasterView;
-use super::capacity::{Stats, Utilization};
+use super::capacity::{CapacityStats, MemoryUtilization};
 use super::formatting::{join, join_truncated};
 use super::report::{GroupUsage, NodeState};
 use super::safety_check::non_lane_groups;
@@ -14,13 +14,13 @@ use crate::draft::MapDraft;
 use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
 
 /// The cap in seconds on the cooldown before an automatic step may be reversed (twice the node replacement delay).
-const COOLDOWN_MAX_S: u64 = 600;
+const UNDO_COOLDOWN_MAX_S: u64 = 600;
 
-/// A node receives only one group of at least this size at a time.
+/// The size from which a group counts as large. Only one large group is copied to a node at a time.
 const LARGE_GROUP_BYTES: u64 = 4 << 20;
 
 /// How long a step that copies data must remain necessary before it is taken: three report intervals.
-pub(super) const COPY_DELAY: Micros = Micros::from_secs(6);
+pub(super) const COPY_DEBOUNCE_DELAY: Micros = Micros::from_secs(6);
 
 /// A node's health, as the shard master's leader sees it.
 #[derive(Clone, Copy, Debug)]
@@ -41,14 +41,14 @@ pub(super) struct PlanInput<'a> {
     pub(super) policy: &'a Policy,
     /// The shard master's current log time.
     pub(super) now: WallTime,
-    /// Seconds since this leader received its first report.
+    /// Seconds since the shard master's current leader received its first status report from a node.
     pub(super) since_first_report_s: u64,
     pub(super) health: BTreeMap<NodeId, NodeHealth<'a>>,
     /// The nodes that are rejected because they connect with a new data directory.
     pub(super) rejected_nodes: BTreeSet<NodeId>,
     /// The usage of each group whose leader reports.
     pub(super) group_usage: BTreeMap<GroupId, &'a GroupUsage>,
-    pub(super) stats: &'a Stats,
+    pub(super) stats: &'a CapacityStats,
     /// The bytes of one replica of each group.
     pub(super) group_bytes: BTreeMap<GroupId, u64>,
     pub(super) slot_counts: BTreeMap<GroupId, u16>,
@@ -56,14 +56,14 @@ pub(super) struct PlanInput<'a> {
 
 /// A candidate for the next automatic step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Proposal {
+pub(super) struct ProposedStep {
     pub(super) reason: String,
     pub(super) action: Action,
-    /// How long the need for the step must persist, so that a transient state causes no copying.
+    /// How long the proposed map change must stay necessary before it is made, so that brief states cause no copying.
     pub(super) delay: Micros,
 }
 
-impl Proposal {
+impl ProposedStep {
     /// Returns the command that logs this step, which was planned on `map`.
     pub(super) fn to_command(&self, map: &ShardMap) -> Command {
         Command::Take(Step {
@@ -76,7 +76,7 @@ impl Proposal {
 
 /// The size of a group, or a node's total. Ties in bytes, as in a new cluster, are broken by slots, then replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Footprint {
+pub(super) struct DataFootprint {
     pub(super) bytes: u64,
     slots: u64,
     replicas: u64,
@@ -85,15 +85,15 @@ pub(super) struct Footprint {
 /// The replica moves of one automatic step, and the resulting amount of data on each node.
 pub(super) struct MoveBatch<'a> {
     plan_input: &'a PlanInput<'a>,
-    footprints: BTreeMap<NodeId, Footprint>,
+    node_footprints: BTreeMap<NodeId, DataFootprint>,
     /// Nodes that are receiving a large group.
-    busy_nodes: BTreeSet<NodeId>,
+    large_copy_targets: BTreeSet<NodeId>,
     changed_groups: BTreeSet<GroupId>,
     pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
 }
 
 impl<'a> PlanInput<'a> {
-    /// Returns this state as it would be with the map and policy of `draft`.
+    /// Returns a copy of this planner input that uses the proposed shard map and policy in `draft`.
     pub(super) fn with_draft<'b>(&self, draft: &'b MapDraft) -> PlanInput<'b>
     where
         'a: 'b,
@@ -117,7 +117,7 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Whether no slot is migrating, so that each slot's size is counted in exactly one group.
-    pub(super) fn slots_are_settled(&self) -> bool {
+    pub(super) fn no_slot_is_migrating(&self) -> bool {
         self.slot_counts
             .keys()
             .all(|group| self.group_usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
@@ -141,19 +141,19 @@ impl<'a> PlanInput<'a> {
         self.stats.available_nodes(self.map, self.policy)
     }
 
-    pub(super) fn footprint(&self, group: GroupId) -> Footprint {
-        Footprint {
+    pub(super) fn group_footprint(&self, group: GroupId) -> DataFootprint {
+        DataFootprint {
             bytes: self.group_bytes.get(&group).copied().unwrap_or(0),
             slots: self.slot_counts.get(&group).copied().unwrap_or(0).into(),
             replicas: (group != META).into(),
         }
     }
 
-    pub(super) fn node_footprints(&self) -> BTreeMap<NodeId, Footprint> {
+    pub(super) fn node_footprints(&self) -> BTreeMap<NodeId, DataFootprint> {
         let mut held: BTreeMap<_, _> =
-            self.health.keys().map(|&it| (it, Footprint::default())).collect();
+            self.health.keys().map(|&it| (it, DataFootprint::default())).collect();
         for group in self.groups() {
-            let footprint = self.footprint(group.id);
+            let footprint = self.group_footprint(group.id);
             for node in &group.members {
                 held.entry(*node).or_default().add(footprint);
             }
@@ -162,7 +162,7 @@ impl<'a> PlanInput<'a> {
     }
 
     /// Returns the node with the highest memory utilization among those that may receive a replica.
-    pub(super) fn fullest_node(&self) -> Option<(Utilization, NodeId)> {
+    pub(super) fn fullest_node(&self) -> Option<(MemoryUtilization, NodeId)> {
         let held = self.node_footprints();
         self.candidates()
             .into_iter()
@@ -170,17 +170,18 @@ impl<'a> PlanInput<'a> {
             .max()
     }
 
-    /// Returns for how many seconds an automatic step must not be undone.
-    pub(super) fn cooldown_s(&self) -> u64 {
+    /// Returns how many seconds must pass before the planner may reverse an automatic shard map change.
+    pub(super) fn undo_cooldown_s(&self) -> u64 {
         match self.policy.replace_after_s {
-            0 => COOLDOWN_MAX_S,
-            seconds => (2 * u64::from(seconds)).min(COOLDOWN_MAX_S),
+            0 => UNDO_COOLDOWN_MAX_S,
+            seconds => (2 * u64::from(seconds)).min(UNDO_COOLDOWN_MAX_S),
         }
     }
 
-    /// Returns the automatic steps within the cooldown, newest first. The history preserves them across leader changes.
+    /// Returns the automatic shard map changes that are too recent to reverse, newest first. They come from the map's
+    /// history, so they survive leader changes.
     pub(super) fn recent_steps(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
-        let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.cooldown_s()));
+        let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.undo_cooldown_s()));
         let changes = self.view.master.history().rev().take_while(move |change| change.at > since);
         changes.filter(|change| matches!(change.reason, Reason::Step(_)))
     }
@@ -192,18 +193,18 @@ impl<'a> PlanInput<'a> {
     ) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
         let former = self
             .recent_steps()
-            .flat_map(|change| change.groups.old_items.iter().chain(&change.old_meta_group));
+            .flat_map(|change| change.group_diff.old_items.iter().chain(&change.old_meta_group));
         former.filter(move |info| info.id == group)
     }
 
     /// Returns the slot ranges that recently left `group`, and so must not move back yet.
     pub(super) fn recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
-        let ranges = self.recent_steps().flat_map(|change| &change.ranges);
+        let ranges = self.recent_steps().flat_map(|change| &change.moved_ranges);
         ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
 }
 
-impl Footprint {
+impl DataFootprint {
     const fn add(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.slots += other.slots;
@@ -220,25 +221,33 @@ impl Footprint {
 impl<'a> MoveBatch<'a> {
     pub(super) fn new(input: &'a PlanInput<'a>) -> Self {
         let is_copied = |group: &&GroupInfo| {
-            !input.view.settled_groups.contains(&group.id)
-                && input.footprint(group.id).bytes >= LARGE_GROUP_BYTES
+            !input.view.converged_groups.contains(&group.id)
+                && input.group_footprint(group.id).bytes >= LARGE_GROUP_BYTES
                 && group.members.iter().all(|&node| input.downtime_s(node).is_none())
         };
         let busy = input.groups().filter(is_copied).flat_map(|it| &it.members).copied();
         Self {
             plan_input: input,
-            footprints: input.node_footprints(),
-            busy_nodes: busy.collect(),
+            node_footprints: input.node_footprints(),
+            large_copy_targets: busy.collect(),
             changed_groups: BTreeSet::new(),
             groups: Vec::new(),
         }
     }
 
     /// Ranks how full `node` would be with `group` added. For a group without slots, only the replica count matters.
-    pub(super) fn fullness(&self, node: NodeId, group: Footprint) -> (Utilization, u64, u64) {
-        let Footprint { bytes, slots, replicas } = self.footprints[&node];
+    pub(super) fn fullness(
+        &self,
+        node: NodeId,
+        group: DataFootprint,
+    ) -> (MemoryUtilization, u64, u64) {
+        let DataFootprint { bytes, slots, replicas } = self.node_footprints[&node];
         let share = self.plan_input.stats.utilization(node, bytes + group.bytes);
-        if group.slots == 0 { (Utilization(0), 0, replicas) } else { (share, slots, replicas) }
+        if group.slots == 0 {
+            (MemoryUtilization(0), 0, replicas)
+        } else {
+            (share, slots, replicas)
+        }
     }
 
     /// Picks the node in `targets` with enough memory and the fewest group members in its zone, then the emptiest.
@@ -249,10 +258,10 @@ impl<'a> MoveBatch<'a> {
         from: NodeId,
         targets: &[NodeId],
     ) -> Option<NodeId> {
-        let (input, footprint) = (self.plan_input, self.plan_input.footprint(group));
+        let (input, footprint) = (self.plan_input, self.plan_input.group_footprint(group));
         let has_room = |node: &NodeId| {
             footprint.bytes == 0
-                || input.stats.fits(*node, self.footprints[node].bytes + footprint.bytes)
+                || input.stats.fits(*node, self.node_footprints[node].bytes + footprint.bytes)
         };
         let free = targets.iter().copied().filter(|node| !members.contains(node)).filter(has_room);
         free.min_by_key(|&to| {
@@ -261,21 +270,21 @@ impl<'a> MoveBatch<'a> {
     }
 
     /// Adds `to` to `members` and removes `from`, if present. Returns `false` if `to` is busy with another large group.
-    pub(super) fn replace(
+    pub(super) fn try_replace_member(
         &mut self,
         group: GroupId,
         members: &mut Vec<NodeId>,
         from: NodeId,
         to: NodeId,
     ) -> bool {
-        let footprint = self.plan_input.footprint(group);
-        if footprint.bytes >= LARGE_GROUP_BYTES && !self.busy_nodes.insert(to) {
+        let footprint = self.plan_input.group_footprint(group);
+        if footprint.bytes >= LARGE_GROUP_BYTES && !self.large_copy_targets.insert(to) {
             return false;
         }
         if members.contains(&from) {
-            self.footprints.entry(from).or_default().remove(footprint);
+            self.node_footprints.entry(from).or_default().remove(footprint);
         }
-        self.footprints.entry(to).or_default().add(footprint);
+        self.node_footprints.entry(to).or_default().add(footprint);
         *members = with_member_replaced(members, from, to);
         if !self.changed_groups.insert(group) {
             self.groups.retain(|(known, _)| *known != group);

@@ -7,24 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::evacuation::{self, Evacuation};
+use super::evacuation::{self, EvacuationPlanner};
 use super::formatting::join;
-use super::plan_input::{COPY_DELAY, MoveBatch, NodeHealth, PlanInput, Proposal};
+use super::plan_input::{COPY_DEBOUNCE_DELAY, MoveBatch, NodeHealth, PlanInput, ProposedStep};
 use crate::{Action, GroupInfo, Reason, format_duration};
 
 /// Node failures within this many seconds of each other are assumed to have the same cause.
-pub(super) const CORRELATION_WINDOW_S: u64 = 4;
+pub(super) const CORRELATED_FAILURE_S: u64 = 4;
 
 /// The factor by which replacement is delayed for nodes that failed together: to an hour, by default.
 const CORRELATED_WAIT_FACTOR: u64 = 12;
 
-/// The longest wait in seconds before a returned node is reinstated, or a new leader acts on an overdue down node.
+/// The longest that the shard master watches a node's health, in seconds, before it uses a returned node again or,
+/// after a leader change, replaces a node that has been down too long.
 const HEALTH_OBSERVATION_MAX_S: u64 = 60;
 
-/// The placeholder for the replaced node when a replica is only added.
+/// The dummy ID passed as the member to replace when a replica is added without removing another.
 const NO_NODE: NodeId = NodeId(0);
 
-/// The reason given for a blocked repair that an election will unblock.
+/// The status text for a group whose replica cannot be rebuilt until the group elects a leader.
 const NO_LEADER_REASON: &str = "it has no leader";
 
 /// The reason given for a blocked repair if the shard master will replace the whole group.
@@ -57,22 +58,26 @@ pub(super) fn nodes_to_readmit(input: &PlanInput<'_>, waits: &mut Vec<String>) -
 
 /// A plan for rebuilding the replicas of failed nodes on other nodes.
 struct RebuildPlan<'a> {
-    batch: MoveBatch<'a>,
+    replica_moves: MoveBatch<'a>,
     /// Whether at least one replica can be rebuilt on another node, now or after the copies in progress finish.
     can_rebuild: bool,
-    /// The next step for a replica that fits on no single node.
-    split_step: Option<(String, Action)>,
+    /// The next map change, with its reason, that splits up a replica too large for any single node.
+    group_split_step: Option<(String, Action)>,
     /// The groups that cannot be rebuilt, by reason.
     blocked_groups: BTreeMap<&'static str, BTreeSet<GroupId>>,
 }
 
 impl<'a> RebuildPlan<'a> {
     fn new(input: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
-        let (targets, batch) = (input.candidates(), MoveBatch::new(input));
-        let mut all =
-            Self { batch, can_rebuild: false, split_step: None, blocked_groups: BTreeMap::new() };
-        let evacuation = LazyCell::new(|| new_evacuation(input));
-        let slots_rest = LazyCell::new(|| input.slots_are_settled());
+        let (targets, replica_moves) = (input.candidates(), MoveBatch::new(input));
+        let mut all = Self {
+            replica_moves,
+            can_rebuild: false,
+            group_split_step: None,
+            blocked_groups: BTreeMap::new(),
+        };
+        let evacuation = LazyCell::new(|| evacuation_planner(input));
+        let slots_rest = LazyCell::new(|| input.no_slot_is_migrating());
         for group in input.groups() {
             let mut members = group.members.clone();
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
@@ -83,18 +88,19 @@ impl<'a> RebuildPlan<'a> {
                 } else if !input.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
                 } else if let Some(to) =
-                    all.batch.pick_target_node(group.id, &members, from, &targets)
+                    all.replica_moves.pick_target_node(group.id, &members, from, &targets)
                 {
                     all.can_rebuild = true;
                     // A report from the group's leader shows that the group can change members, and gives its size.
                     if input.group_usage.contains_key(&group.id) {
-                        all.batch.replace(group.id, &mut members, from, to);
+                        all.replica_moves.try_replace_member(group.id, &mut members, from, to);
                         continue;
                     }
                     NO_LEADER_REASON
                 } else if let Some(step) = evacuation.next_step(group, from) {
                     all.can_rebuild = true;
-                    all.split_step = all.split_step.or(Some(step).filter(|_| *slots_rest));
+                    all.group_split_step =
+                        all.group_split_step.or(Some(step).filter(|_| *slots_rest));
                     continue;
                 } else {
                     "no other node has room for a replica; let one join"
@@ -106,7 +112,7 @@ impl<'a> RebuildPlan<'a> {
     }
 
     /// Returns the status text `when`, such as `is replaced in 3 min`, noting any groups that cannot be rebuilt.
-    fn describe(mut self, when: &str) -> String {
+    fn status_text(mut self, when: &str) -> String {
         self.blocked_groups.remove(NO_LEADER_REASON);
         let causes =
             self.blocked_groups.iter().map(|(cause, groups)| format!("{}: {cause}", join(groups)));
@@ -118,32 +124,36 @@ impl<'a> RebuildPlan<'a> {
     }
 }
 
-fn new_evacuation<'a>(input: &PlanInput<'a>) -> Evacuation<'a> {
-    Evacuation::new(input.stats, input.map, input.policy)
+fn evacuation_planner<'a>(input: &PlanInput<'a>) -> EvacuationPlanner<'a> {
+    EvacuationPlanner::new(input.stats, input.map, input.policy)
 }
 
 /// Proposes rebuilding, on other nodes, the replicas of nodes that have been down for too long.
-pub(super) fn propose_repair(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn propose_repair(
+    input: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<ProposedStep> {
     let gone = overdue_nodes(input, waits);
-    let RebuildPlan { batch, split_step, blocked_groups, .. } = RebuildPlan::new(input, &gone);
+    let RebuildPlan { replica_moves, group_split_step, blocked_groups, .. } =
+        RebuildPlan::new(input, &gone);
     for (cause, groups) in &blocked_groups {
         waits.push(format!("no repair of {}: {cause}", join(groups)));
     }
-    let is_all = blocked_groups.is_empty() && split_step.is_none();
-    if let Some((what, action)) = split_step.filter(|_| batch.groups.is_empty()) {
+    let is_all = blocked_groups.is_empty() && group_split_step.is_none();
+    if let Some((what, action)) = group_split_step.filter(|_| replica_moves.groups.is_empty()) {
         let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));
-        return Some(Proposal { reason, action, delay: Micros(0) });
+        return Some(ProposedStep { reason, action, delay: Micros(0) });
     }
-    let reason = format!("{} stayed down: rebuild {}", join(&gone), batch.describe());
+    let reason = format!("{} stayed down: rebuild {}", join(&gone), replica_moves.describe());
     let suffice = enough_nodes_remain(input, &gone);
     let lost_nodes = gone.into_iter().filter(|_| suffice && is_all).collect();
-    let has_any = !batch.groups.is_empty();
-    let action = Action::Place { groups: batch.groups, lost_nodes };
-    has_any.then_some(Proposal { reason, action, delay: Micros(0) })
+    let has_any = !replica_moves.groups.is_empty();
+    let action = Action::Place { groups: replica_moves.groups, lost_nodes };
+    has_any.then_some(ProposedStep { reason, action, delay: Micros(0) })
 }
 
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
-pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<ProposedStep> {
     let (policy, after_s) = (input.policy, u64::from(input.policy.replace_after_s));
     let mut lost_nodes = policy.eligible_nodes(input.map);
     lost_nodes.retain(|&node| {
@@ -152,7 +162,7 @@ pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Opt
             && !policy.away.contains(&node)
             && !input.rejected_nodes.contains(&node)
     });
-    (!lost_nodes.is_empty() && enough_nodes_remain(input, &lost_nodes)).then(|| Proposal {
+    (!lost_nodes.is_empty() && enough_nodes_remain(input, &lost_nodes)).then(|| ProposedStep {
         reason: format!("{} stayed down, with no replica left to rebuild", join(&lost_nodes)),
         action: Action::Place { groups: Vec::new(), lost_nodes },
         delay: Micros(0),
@@ -174,12 +184,13 @@ fn overdue_nodes(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> 
     let mut nodes = Vec::new();
     for &(node, down_s) in &down {
         let is_correlated = |it: &&(NodeId, u64)| {
-            it.1.abs_diff(down_s) <= CORRELATION_WINDOW_S
+            it.1.abs_diff(down_s) <= CORRELATED_FAILURE_S
                 && !policy.away.contains(&it.0)
                 && !input.rejected_nodes.contains(&it.0)
         };
         let together: Vec<_> = down.iter().filter(is_correlated).map(|it| it.0).collect();
-        // Wait longer for a node with a new disk: readmission copies no more than replacement, and keeps the placement.
+        // Wait longer before replacing a node that came back with a new disk: readmitting it copies no more data, and
+        // keeps the replicas on the same nodes.
         let is_refused = input.rejected_nodes.contains(&node);
         let factor =
             if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
@@ -202,11 +213,11 @@ fn overdue_nodes(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> 
             continue;
         } else if together.len() > 1 {
             let when = format!("are replaced after {}", format_duration(after_s * factor));
-            let description = RebuildPlan::new(input, &together).describe(&when);
+            let description = RebuildPlan::new(input, &together).status_text(&when);
             format!("{} were lost together, as by a partition, and {description}", join(&together))
         } else {
             let when = format!("is replaced in {}", format_duration(left_s));
-            format!("{node} is down, and {}", RebuildPlan::new(input, &[node]).describe(&when))
+            format!("{node} is down, and {}", RebuildPlan::new(input, &[node]).status_text(&when))
         };
         if !waits.contains(&note) {
             waits.push(note);
@@ -226,13 +237,16 @@ fn failed_zone<'a>(input: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a String
 }
 
 /// Continues a drain that could not move all replicas at once.
-pub(super) fn continue_drain(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn continue_drain(
+    input: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<ProposedStep> {
     let left = evacuation::to_drain(input.stats, input.map);
-    if !left.is_empty() && !input.slots_are_settled() {
+    if !left.is_empty() && !input.no_slot_is_migrating() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
     }
-    let evacuation = LazyCell::new(|| new_evacuation(input));
+    let evacuation = LazyCell::new(|| evacuation_planner(input));
     left.into_iter().find_map(|(group, from)| {
         let step = evacuation.next_step(group, from);
         if step.is_none() {
@@ -242,12 +256,16 @@ pub(super) fn continue_drain(input: &PlanInput<'_>, waits: &mut Vec<String>) -> 
             ));
         }
         let (what, action) = step?;
-        Some(Proposal { reason: format!("{from} is drained: {what}"), action, delay: Micros(0) })
+        Some(ProposedStep {
+            reason: format!("{from} is drained: {what}"),
+            action,
+            delay: Micros(0),
+        })
     })
 }
 
 /// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
-pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<ProposedStep> {
     let (policy, targets) = (input.policy, input.candidates());
     let (mut batch, mut unplaced) = (MoveBatch::new(input), Vec::new());
     let is_short = |group: &&GroupInfo| {
@@ -259,7 +277,7 @@ pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Op
     for group in input.groups().filter(is_short) {
         let mut members = group.members.clone();
         match batch.pick_target_node(group.id, &members, NO_NODE, &targets) {
-            Some(to) => _ = batch.replace(group.id, &mut members, NO_NODE, to),
+            Some(to) => _ = batch.try_replace_member(group.id, &mut members, NO_NODE, to),
             None => unplaced.push(group.id),
         }
     }
@@ -274,9 +292,9 @@ pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Op
     let reason = format!("replicas are missing: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
     let is_free = batch.groups.iter().all(|it| is_left_by_recovery(input, it.0));
-    let delay = if is_free { Micros(0) } else { COPY_DELAY };
+    let delay = if is_free { Micros(0) } else { COPY_DEBOUNCE_DELAY };
     let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
-    has_any.then_some(Proposal { reason, action, delay })
+    has_any.then_some(ProposedStep { reason, action, delay })
 }
 
 /// Whether a group without slots got its members from `recover-quorum`. The history records that like a manual change,
@@ -292,19 +310,22 @@ fn is_left_by_recovery(input: &PlanInput<'_>, group: GroupId) -> bool {
 }
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
-pub(super) fn reinstate_node(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let probation_s = (input.cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
+pub(super) fn reinstate_node(
+    input: &PlanInput<'_>,
+    waits: &mut Vec<String>,
+) -> Option<ProposedStep> {
+    let probation_s = (input.undo_cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
     input.policy.lost.iter().find_map(|&node| {
         let NodeHealth::Up(up_s, _) = *input.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
             input.past_placements(group.id).any(|former| former.members.contains(&node))
         };
         if up_s < probation_s || input.groups().any(has_left) {
-            let hold = format_duration(input.cooldown_s());
+            let hold = format_duration(input.undo_cooldown_s());
             waits.push(format!("{node} has returned, and is filled {hold} after it was replaced"));
             return None;
         }
         let reason = format!("{node} has returned: give it its share");
-        Some(Proposal { reason, action: Action::ReinstateNode(node), delay: Micros(0) })
+        Some(ProposedStep { reason, action: Action::ReinstateNode(node), delay: Micros(0) })
     })
 }

@@ -1,4 +1,4 @@
-//! Improves a command's count-based choice of members, using sizes and node health.
+//! Uses data sizes and node health to improve group memberships that were chosen by replica counts alone.
 //!
 //! Each newly assigned replica is placed again. The chosen node keeps it unless another is better, so a healthy cluster
 //! with spare memory keeps the count-based result.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::{Stats, Utilization};
+use super::capacity::{CapacityStats, MemoryUtilization};
 use super::safety_check::{group_members, non_lane_groups};
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, Policy, ShardMap};
@@ -18,32 +18,32 @@ struct GroupToPlace<'a> {
     /// The group's map entry as the command computed it, before any adjustment for sizes and health.
     proposed_entry: &'a GroupInfo,
     old_members: &'a [NodeId],
-    /// The members chosen so far.
+    /// The nodes chosen so far to hold the group's replicas.
     members: Vec<NodeId>,
     /// The group's size before and after the command.
     bytes: (u64, u64),
     /// Whether the command gives the group its first slots. If so, even its current members may lack memory for them.
     gets_first_slots: bool,
-    /// Whether the layout keeps slots together, so that the group's data should stay on its nodes if possible.
+    /// Whether the cluster keeps its slots in few groups, so that this group's data should stay on its current nodes.
     keeps_slots_together: bool,
 }
 
-/// The nodes' memory use, given the placements chosen so far.
+/// Chooses nodes for replicas, and tracks each node's memory use under the choices made so far.
 struct ReplicaPlacer<'a> {
-    stats: &'a Stats,
+    stats: &'a CapacityStats,
     policy: &'a Policy,
     /// The bytes that stay on each node after the command.
     kept_bytes: BTreeMap<NodeId, u64>,
     /// The bytes of replicas that may leave each node. They occupy memory until the new replicas are copied.
     leaving_bytes: BTreeMap<NodeId, u64>,
-    /// The part of `kept_bytes` that each node already has, in replicas that it was about to delete.
+    /// Per node, the part of `kept_bytes` that it already stores in replicas that were awaiting deletion.
     reused_bytes: BTreeMap<NodeId, u64>,
 }
 
 /// Options that let size-aware placement deviate further from the members that a command chose by count.
 #[derive(Clone, Copy)]
 pub(super) struct PlacementOptions {
-    /// Whether groups that get their first slots may get different members.
+    /// Whether an empty group may be moved to other nodes when it receives its first slots.
     pub(super) moves_empty_groups: bool,
     /// Whether a draining node may keep a replica that fits on no other node, until `evacuation` splits it.
     pub(super) may_defer_drain: bool,
@@ -51,7 +51,7 @@ pub(super) struct PlacementOptions {
 
 /// Returns a copy of the draft map `plain`, with the groups' members chosen by data size and node health.
 pub(super) fn improve_placement(
-    stats: &Stats,
+    stats: &CapacityStats,
     master: &Master,
     plain: &MapDraft,
     options: PlacementOptions,
@@ -140,8 +140,8 @@ impl ReplicaPlacer<'_> {
     }
 
     fn assign_replica(&mut self, pending: &mut GroupToPlace<'_>, node: NodeId) {
-        *self.kept_bytes.entry(node).or_default() += pending.bytes_on(node);
-        *self.reused_bytes.entry(node).or_default() += self.leftover_bytes(pending, node);
+        *self.kept_bytes.entry(node).or_default() += pending.peak_bytes_on(node);
+        *self.reused_bytes.entry(node).or_default() += self.leftover_replica_bytes(pending, node);
         if pending.old_members.contains(&node) {
             *self.leaving_bytes.entry(node).or_default() -= pending.bytes.0;
         }
@@ -149,27 +149,28 @@ impl ReplicaPlacer<'_> {
     }
 
     fn bytes_with_group(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
-        self.kept_bytes.get(&node).copied().unwrap_or(0) + pending.bytes_on(node)
+        self.kept_bytes.get(&node).copied().unwrap_or(0) + pending.peak_bytes_on(node)
     }
 
-    fn leftover_bytes(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
-        self.stats.leftover_bytes(node, pending.proposed_entry.id, pending.bytes_on(node))
+    fn leftover_replica_bytes(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
+        self.stats.leftover_bytes(node, pending.proposed_entry.id, pending.peak_bytes_on(node))
     }
 
     fn is_ineligible(&self, pending: &GroupToPlace<'_>, node: NodeId) -> bool {
         let is_new = !pending.old_members.contains(&node);
         let [leaving, regained] =
             [&self.leaving_bytes, &self.reused_bytes].map(|it| it.get(&node).copied().unwrap_or(0));
-        let has_already = self.leftover_bytes(pending, node);
+        let has_already = self.leftover_replica_bytes(pending, node);
         let peak = self.bytes_with_group(pending, node) + leaving - regained - has_already;
-        let grows = (is_new || pending.gets_first_slots) && pending.bytes_on(node) > has_already;
+        let grows =
+            (is_new || pending.gets_first_slots) && pending.peak_bytes_on(node) > has_already;
         is_new && self.policy.away.contains(&node) || grows && !self.stats.fits(node, peak)
     }
 
     /// Ranks `node` as a member for the group; lower is better.
     fn placement_cost(&self, pending: &GroupToPlace<'_>, node: NodeId) -> impl Ord + use<> {
         let share = self.stats.utilization(node, self.bytes_with_group(pending, node));
-        let is_tight = share > Utilization::HALF && pending.bytes.1 > 0;
+        let is_tight = share > MemoryUtilization::HALF && pending.bytes.1 > 0;
         let (is_former, is_chosen) =
             (pending.old_members.contains(&node), pending.proposed_entry.members.contains(&node));
         (
@@ -186,7 +187,7 @@ impl ReplicaPlacer<'_> {
 
 impl GroupToPlace<'_> {
     /// Returns the group's peak size on `node`. A new member first copies all of the group's current data.
-    fn bytes_on(&self, node: NodeId) -> u64 {
+    fn peak_bytes_on(&self, node: NodeId) -> u64 {
         if self.old_members.contains(&node) { self.bytes.1 } else { self.bytes.0.max(self.bytes.1) }
     }
 

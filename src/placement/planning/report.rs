@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId};
 
-use crate::{BackupStatus, NodeTasks, Overrides, Policy};
+use crate::{BackupStatus, NodeTasks, Policy, PolicyOverrides};
 
 /// A node's periodic report on itself and its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct NodeState {
     /// The node's `--zone`, or empty.
     pub zone: String,
     /// The policy settings from the node's command line.
-    pub flags: Overrides,
+    pub flags: PolicyOverrides,
     /// The node's software version.
     pub program: String,
     /// Seconds since the node started.
@@ -46,7 +46,7 @@ pub struct NodeState {
     /// The usage of the groups that the node leads.
     pub groups: Vec<GroupUsage>,
     /// The state of the node's scheduled backup work.
-    pub backup: BackupWork,
+    pub backup: BackupTaskState,
     /// The groups and lanes that this node leads, and whose members are not the map's.
     pub deviations: Vec<MemberMismatch>,
     /// The reads that the node serves as a follower, by group.
@@ -73,7 +73,7 @@ pub struct MemberMismatch {
 pub struct GroupUsage {
     /// The ID of the reported group.
     pub group: GroupId,
-    /// The epoch whose slot assignment the group has reached; 0 while slots are migrating.
+    /// The shard map epoch whose slot assignment the group has fully applied; 0 while its slots are migrating.
     pub epoch: u64,
     /// The members that are up.
     pub reached: Vec<NodeId>,
@@ -95,16 +95,17 @@ pub struct RangeUsage {
 /// The state of a node's scheduled backup work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BackupWork {
+pub struct BackupTaskState {
     /// Whether the node is taking or deleting a backup.
     pub is_busy: bool,
-    /// The error of the node's last attempt, and its age in seconds.
+    /// The error from the node's last backup attempt, and how many seconds ago it occurred.
     pub failure: Option<(String, u64)>,
     /// Whether the attempt failed because the directory has none of the node's earlier backups.
     pub misses_backups: bool,
-    /// Whether the node verifies a backup before listing it or deleting others. Release 0.1.3 does not, and gets no work.
+    /// Whether the node verifies a new backup before listing it or deleting older ones. Nodes of release 0.1.3 do not,
+    /// so they get no backup tasks.
     pub verifies: bool,
-    /// The `NodeTasks::tidy` timestamp of the node's last backup task.
+    /// The `NodeTasks::tidy` value (a request to clean up old backups) in the node's last backup task.
     pub tidied: Option<u64>,
 }
 
@@ -114,11 +115,11 @@ pub struct BackupWork {
 pub struct PlanStatus {
     /// The current placement policy.
     pub policy: Policy,
-    /// A description of the next automatic step.
+    /// A description of the next planned repair or balancing change to the shard map.
     pub next: Option<String>,
-    /// Descriptions of pending work and of what blocks it.
+    /// Status messages about pending repair and balancing changes, and what each is waiting for.
     pub waits: Vec<String>,
-    /// The latest automatic steps, newest first, each with its time in Unix milliseconds and its reason.
+    /// The latest automatic shard map changes, newest first, as (Unix milliseconds, reason).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<(u64, String)>,
     /// A description of when memory use will cause the slots to be spread over more groups.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::{FULL_PERCENT, Stats};
+use super::capacity::{CapacityStats, MEMORY_PERCENT_MAX};
 use super::formatting::mebibytes;
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, ShardMap};
@@ -12,9 +12,9 @@ use crate::{GroupInfo, Master, ShardMap};
 /// Why a change of the shard map fails the safety check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SafetyViolation {
-    /// A node would be too full.
+    /// The shard map change would fill a node's memory beyond `MEMORY_PERCENT_MAX`.
     #[error(
-        "{node} would hold {} of its {}, and no change fills a node beyond {FULL_PERCENT}%",
+        "{node} would hold {} of its {}, and no change fills a node beyond {MEMORY_PERCENT_MAX}%",
         mebibytes(*bytes),
         mebibytes(*bytes_max)
     )]
@@ -23,10 +23,10 @@ pub enum SafetyViolation {
         node: NodeId,
         /// The bytes that the node would hold.
         bytes: u64,
-        /// The node's `--memory`, or a lower `maxmemory` plus the evictable bytes.
+        /// The node's memory capacity: its `--memory`, or a lower `maxmemory` plus the evictable bytes.
         bytes_max: u64,
     },
-    /// The change fits only once nodes have dropped the replicas that the map does not assign to them.
+    /// A node has enough memory for the change only after deleting replicas that the shard map does not assign to it.
     #[error(
         "{node} still holds {} of replicas that the map does not give it, and the change fits only without those",
         mebibytes(*bytes)
@@ -34,7 +34,7 @@ pub enum SafetyViolation {
     LeftoverReplicas {
         /// The node with the most data in leftover replicas.
         node: NodeId,
-        /// The size of the node's leftover replicas.
+        /// The size of the replicas that the node still stores although the shard map does not assign them to it.
         bytes: u64,
     },
     /// A node would receive slots of unknown size, or more data while it holds such slots.
@@ -60,7 +60,7 @@ pub enum SafetyViolation {
         node: NodeId,
         /// The number of live replicas before the change.
         before: usize,
-        /// The number of live replicas after the change.
+        /// The number of the group's replicas that would be on live nodes after the shard map change.
         after: usize,
     },
     /// Fewer replicas of a group would survive the loss of one zone.
@@ -82,7 +82,7 @@ pub enum SafetyViolation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Initiator {
     /// An automatic step, which never moves slots to a less fault-tolerant group.
-    Cluster,
+    Automatic,
     /// An operator's command, which may move slots to any group.
     Operator,
 }
@@ -108,7 +108,7 @@ impl SafetyViolation {
 
 /// Checks that changing from the latest map of `master` to `after` is safe.
 pub(super) fn check_safety(
-    stats: &Stats,
+    stats: &CapacityStats,
     master: &Master,
     after: &MapDraft,
     initiator: Initiator,
@@ -118,10 +118,10 @@ pub(super) fn check_safety(
         // Nodes without an admin port never report, and must not keep an operator from changing anything.
         let is_down = group.members.iter().all(|node| stats.down_nodes.contains(node));
         stats.sizes.unreported_groups.contains(&group.id)
-            && (is_down || initiator == Initiator::Cluster)
+            && (is_down || initiator == Initiator::Automatic)
             || stats.sizes.loading_groups.contains(&group.id)
     };
-    let handovers = owner_pairs(before, &after.map);
+    let handovers = old_and_new_owners(before, &after.map);
     if let Some((old, _)) = handovers.iter().find(|it| has_new_members(it) && is_silent(it.0)) {
         return Err(SafetyViolation::UnknownSize(old.id));
     }
@@ -140,13 +140,13 @@ pub(super) fn check_safety(
         return Ok(());
     }
     let kept = non_lane_groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
-    let mut pairs = kept.chain(handovers.into_iter().filter(|_| initiator == Initiator::Cluster));
+    let mut pairs = kept.chain(handovers.into_iter().filter(|_| initiator == Initiator::Automatic));
     pairs.try_for_each(|(old, new)| check_fault_tolerance(stats, after, old, new))
 }
 
 /// Whether any node would receive slots that it does not hold yet.
-pub(super) fn copies_slots(before: &ShardMap, after: &ShardMap) -> bool {
-    owner_pairs(before, after).iter().any(has_new_members)
+pub(super) fn needs_slot_copying(before: &ShardMap, after: &ShardMap) -> bool {
+    old_and_new_owners(before, after).iter().any(has_new_members)
 }
 
 /// Returns the meta group and the data groups, without the extra lanes of multi-leader groups.
@@ -160,7 +160,7 @@ pub(super) fn group_members(map: &ShardMap, group: GroupId) -> &[NodeId] {
 }
 
 /// Returns the distinct pairs of a slot's old and new owner, which may be the same group.
-fn owner_pairs<'a>(
+fn old_and_new_owners<'a>(
     before: &'a ShardMap,
     after: &'a ShardMap,
 ) -> Vec<(&'a GroupInfo, &'a GroupInfo)> {
@@ -175,7 +175,11 @@ fn has_new_members((old, new): &(&GroupInfo, &GroupInfo)) -> bool {
 }
 
 /// Checks each node's peak memory. A new replica is copied whole before it sheds slots or other replicas leave.
-fn check_memory(stats: &Stats, before: &ShardMap, after: &ShardMap) -> Result<(), SafetyViolation> {
+fn check_memory(
+    stats: &CapacityStats,
+    before: &ShardMap,
+    after: &ShardMap,
+) -> Result<(), SafetyViolation> {
     let [old, new] = [before, after].map(|map| stats.sizes.by_group(map));
     let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
     for group in non_lane_groups(after) {
@@ -199,13 +203,14 @@ fn check_memory(stats: &Stats, before: &ShardMap, after: &ShardMap) -> Result<()
     let is_overfull =
         |&(node, (now, peak)): &(NodeId, (u64, u64))| peak > now && !stats.fits(node, peak);
     held.into_iter().find(is_overfull).map_or(Ok(()), |(node, (_, peak))| {
-        let (bytes, bytes_max) = (stats.used_bytes(node, peak), stats.capacity(node).bytes_max);
+        let (bytes, bytes_max) =
+            (stats.node_memory_used(node, peak), stats.capacity(node).bytes_max);
         Err(SafetyViolation::TooFull { node, bytes, bytes_max })
     })
 }
 
 fn check_fault_tolerance(
-    stats: &Stats,
+    stats: &CapacityStats,
     draft: &MapDraft,
     old: &GroupInfo,
     new: &GroupInfo,

@@ -11,16 +11,16 @@ use super::report::{GroupUsage, NodeState};
 use crate::{ShardMap, SlotRange};
 
 /// A group's memory overhead is ignored below this size, so that empty groups still fit on nearly full nodes.
-const OVERHEAD_BYTES_MIN: u64 = 256 << 10;
+const COUNTED_OVERHEAD_MIN: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub(super) struct ReportedSizes {
     /// The bytes of each slot, if known, indexed by slot number.
     slot_bytes: Vec<Option<u64>>,
     /// The bytes of each group including working memory, as reported by its leader.
-    groups: BTreeMap<GroupId, u64>,
-    /// A cache of one epoch's slot ranges, sorted by group, against which every report is matched.
-    ranges: (u64, Vec<SlotRange>),
+    group_bytes: BTreeMap<GroupId, u64>,
+    /// A shard map epoch with its slot ranges sorted by group, cached because every node's size report needs them.
+    cached_slot_ranges: (u64, Vec<SlotRange>),
 }
 
 /// A snapshot of the estimated sizes of slots and groups.
@@ -40,8 +40,8 @@ impl Default for ReportedSizes {
     fn default() -> Self {
         Self {
             slot_bytes: vec![None; SLOT_COUNT.into()],
-            groups: BTreeMap::new(),
-            ranges: (0, Vec::new()),
+            group_bytes: BTreeMap::new(),
+            cached_slot_ranges: (0, Vec::new()),
         }
     }
 }
@@ -49,18 +49,19 @@ impl Default for ReportedSizes {
 impl ReportedSizes {
     /// Records the sizes of the groups that the reporting node leads.
     pub(super) fn record_report(&mut self, map: &ShardMap, state: &NodeState) {
-        if self.ranges.0 != map.epoch {
-            self.ranges = (map.epoch, map.ranges());
-            self.ranges.1.sort_by_key(|range| range.2);
-            self.groups.retain(|group, _| map.group(*group).is_some());
+        if self.cached_slot_ranges.0 != map.epoch {
+            self.cached_slot_ranges = (map.epoch, map.ranges());
+            self.cached_slot_ranges.1.sort_by_key(|range| range.2);
+            self.group_bytes.retain(|group, _| map.group(*group).is_some());
         }
         for (usage, bytes) in led_group_sizes(state) {
-            self.groups.insert(usage.group, bytes);
+            self.group_bytes.insert(usage.group, bytes);
             // During a migration the map does not show which slots a group has, so its report only fills in unknown sizes.
             let is_settled = usage.epoch == map.epoch;
-            let from = self.ranges.1.partition_point(|it| it.2 < usage.group);
-            for &(first, last, _) in
-                self.ranges.1[from..].iter().take_while(|it| is_settled && it.2 == usage.group)
+            let from = self.cached_slot_ranges.1.partition_point(|it| it.2 < usage.group);
+            for &(first, last, _) in self.cached_slot_ranges.1[from..]
+                .iter()
+                .take_while(|it| is_settled && it.2 == usage.group)
             {
                 self.slot_bytes[usize::from(first)..=usize::from(last)].fill(Some(0));
             }
@@ -85,7 +86,7 @@ impl ReportedSizes {
         for &(group, bytes) in fresh.iter().flat_map(|state| state.loaded_replicas()) {
             of_members.entry(group).and_modify(|it| *it = bytes.max(*it)).or_insert(bytes);
         }
-        let mut sizes = self.groups.clone();
+        let mut sizes = self.group_bytes.clone();
         sizes.extend(of_members);
         for state in fresh {
             sizes.extend(led_group_sizes(state).map(|(usage, bytes)| (usage.group, bytes)));
@@ -106,7 +107,7 @@ impl ReportedSizes {
             let rest = bytes.saturating_sub(known);
             distribute_bytes(&mut slots, &gaps, rest);
             overhead_bytes
-                .extend((gaps.is_empty() && rest >= OVERHEAD_BYTES_MIN).then_some((group, rest)));
+                .extend((gaps.is_empty() && rest >= COUNTED_OVERHEAD_MIN).then_some((group, rest)));
         }
         let sums = slots.into_iter().scan(0, |sum, bytes| {
             *sum += bytes.unwrap_or(0);

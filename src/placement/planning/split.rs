@@ -2,15 +2,15 @@
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::capacity::Stats;
+use super::capacity::CapacityStats;
 use super::formatting::{join, mebibytes};
 use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap};
 
-/// Splitting adds no group once the cluster has this many per node, not counting its initial groups.
+/// The limit on groups per node, beyond the cluster's initial groups, up to which splitting may create new groups.
 const ADDED_GROUPS_PER_NODE: usize = 8;
 
 pub(super) struct GroupSplit<'a> {
-    pub(super) stats: &'a Stats,
+    pub(super) stats: &'a CapacityStats,
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
     pub(super) group: GroupId,
@@ -25,7 +25,7 @@ pub(super) struct SlotSelection {
 }
 
 impl GroupSplit<'_> {
-    /// Returns an eligible group that already has the destination's members.
+    /// Returns an existing group on the target nodes that may receive the slots being split off.
     pub(super) fn existing_destination(&self) -> Option<GroupId> {
         self.candidate_groups().find(|it| it.members == self.members).map(|it| it.id)
     }
@@ -51,7 +51,7 @@ impl GroupSplit<'_> {
         selection
     }
 
-    /// Returns the step that moves the slots, or that first sets up a destination group, preferably an empty one.
+    /// Returns the map change that moves the selected slots, or first prepares a (preferably empty) group for them.
     pub(super) fn next_step(
         self,
         SlotSelection { ranges, bytes }: SlotSelection,

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::admission::{AdjustedCommand, MasterView, adjust_command, admit_step};
-use super::capacity::{Capacity, Stats};
+use super::capacity::{CapacityStats, MemoryCapacity};
 use super::evictable::EvictionEstimate;
 use super::formatting::join;
-use super::plan::{CheckedStep, Plan};
+use super::plan::{CheckedStep, PlacementPlan};
 use super::plan_input::{NodeHealth, PlanInput};
-use super::repair::CORRELATION_WINDOW_S;
+use super::repair::CORRELATED_FAILURE_S;
 use super::report::{GroupUsage, NodeState, PlanStatus};
-use super::safety_check::{Initiator, SafetyViolation, copies_slots, group_members};
+use super::safety_check::{Initiator, SafetyViolation, group_members, needs_slot_copying};
 use super::sizes::ReportedSizes;
 use super::{backup_tasks, flags};
 use crate::{Command, Layout, NodeTasks, ShardMap, format_duration};
@@ -20,19 +20,20 @@ use crate::{Command, Layout, NodeTasks, ShardMap, format_duration};
 /// How long a node's report stays valid. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 
-/// The minimum time between planning passes, so that a large cluster needs no more of them than a small one.
+/// The minimum time between runs of the repair and balancing planner, so that their rate is independent of the
+/// cluster's size.
 const REPLAN_INTERVAL: Micros = Micros::from_millis(500);
 
-/// A step proposed within this time of a previous one with the same delay is its follow-up, and is taken at once.
-const FOLLOW_UP_WINDOW: Micros = Micros::from_secs(15);
+/// An automatic map change skips its waiting period if one with the same period was made within this time.
+const FOLLOW_UP_STEP_WINDOW: Micros = Micros::from_secs(15);
 
 /// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
 /// seconds, and the shard master keeps a request for eight.
-const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
+const REPLICA_DELETION_TIMEOUT: Micros = Micros::from_secs(7);
 
-/// The rate at which a core loads state and log (`docs/sizing.md`), and the shortest restart worth a warning.
+/// How fast a restarting core loads its data (`docs/sizing.md`), and the restart time that triggers a warning.
 const LOADED_BYTES_PER_S: u64 = 128 << 20;
-const SLOW_RESTART_S: u64 = 20;
+const SLOW_RESTART_THRESHOLD_S: u64 = 20;
 
 /// Plans repair and balancing on the shard master's leader, from the nodes' reports. Its state is not replicated.
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ pub struct Supervisor {
     pub quorumless_groups: BTreeSet<GroupId>,
     /// Each node's latest report, even if expired.
     reports: BTreeMap<NodeId, LatestReport>,
-    sizes: ReportedSizes,
+    reported_sizes: ReportedSizes,
     /// The memory that nodes declared when they joined; kept until their first report.
     declared_memory: BTreeMap<NodeId, u64>,
     first_report_at: Option<Time>,
@@ -54,19 +55,19 @@ pub struct Supervisor {
     down_nodes: BTreeMap<NodeId, u64>,
     /// When each down node's downtime was last reset, because another node that failed at the same time came back.
     downtime_reset_at: BTreeMap<NodeId, Time>,
-    /// The waiting period that the proposed step requires, and when a step with that period was first proposed.
+    /// How long the proposed shard map change must wait, and when a change with that delay was first proposed.
     pending_step: Option<(Micros, Time)>,
-    /// The waiting period that the last automatic step required, and when that step was taken.
+    /// The delay that the last automatic shard map change had to wait, and when the change was made.
     last_step: Option<(Micros, Time)>,
-    /// The results of the last planning pass.
+    /// The results of the last run of the repair and balancing planner.
     status: PlanStatus,
     nodes_to_readmit: Vec<NodeId>,
-    tasks: BTreeMap<NodeId, NodeTasks>,
+    tasks_by_node: BTreeMap<NodeId, NodeTasks>,
 }
 
 /// An operator's command that may move slots or replicas.
 #[derive(Debug)]
-pub struct Request {
+pub struct OperatorRequest {
     /// The command that the operator requested.
     pub command: Command,
     /// When the request arrived. Slots are assigned only by sizes reported after this time.
@@ -77,9 +78,9 @@ pub struct Request {
     pub new_node_memory: Option<u64>,
 }
 
-/// The supervisor's decision on a [`Request`].
+/// The supervisor's decision on an [`OperatorRequest`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AdmissionVerdict {
     /// The request is accepted, and this command should be logged.
     Admitted(Command),
     /// The request fails the safety check.
@@ -105,7 +106,7 @@ impl LatestReport {
 impl Supervisor {
     /// Records a node's report.
     pub fn record_report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
-        self.sizes.record_report(map, &state);
+        self.reported_sizes.record_report(map, &state);
         let others = self.reports.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
         super::follower_reads::add_reads(&mut state, others.map(|it| &it.1.state));
         let stayed_up =
@@ -131,7 +132,7 @@ impl Supervisor {
         self.has_new_reports.then_some(self.next_replan_at)
     }
 
-    /// Plans from the latest reports, and returns the command to log now, if any.
+    /// Plans repair and balancing from the nodes' latest reports. Returns the shard master command to propose, if any.
     pub fn replan(&mut self, now: Time, wall: WallTime, view: MasterView<'_>) -> Option<Command> {
         (self.next_replan_at, self.has_new_reports) = (now + REPLAN_INTERVAL, false);
         let map = view.master.latest();
@@ -139,18 +140,18 @@ impl Supervisor {
         self.declared_memory
             .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
         self.update_down_nodes(now, down_nodes(&self.health(now, view)).collect());
-        let stats = self.planning_stats(now, view);
-        let input = self.plan_input(now, wall, view, &stats);
+        let cluster = self.planning_stats(now, view);
+        let input = self.plan_input(now, wall, view, &cluster);
         let (plan, status) = Self::plan_status(&input);
-        // A new leader assigns no tasks at first, because it does not yet know whether a backup is in progress.
-        let tasks = if self.is_warmed_up(now) {
+        // A new shard master leader assigns no backup tasks at first, because it does not know if a backup is running.
+        let tasks = if self.has_awaited_reports(now) {
             backup_tasks::assign_tasks(&input)
         } else {
             BTreeMap::new()
         };
         let change = flags::policy_change(&input);
         let is_paused = view.master.policy().is_paused;
-        (self.status, self.tasks) = (status, tasks);
+        (self.status, self.tasks_by_node) = (status, tasks);
         self.nodes_to_readmit = plan.nodes_to_readmit.into_iter().filter(|_| !is_paused).collect();
         if change.is_some() {
             self.next_replan_at = now;
@@ -159,20 +160,21 @@ impl Supervisor {
         let wanted = self.pending_step.take();
         let next = plan.next_step.filter(|_| !is_paused)?;
         let since_of =
-            |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.delay).map(|it| it.1);
+            |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.debounce_delay).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
-        let is_follow_up = since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_WINDOW);
+        let is_follow_up =
+            since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_STEP_WINDOW);
         // Wait for all nodes' reports, because an unreported node may lack memory for the data that the step assigns it.
-        let knows_all = self.is_warmed_up(now)
+        let knows_all = self.has_awaited_reports(now)
             || map
                 .nodes
                 .iter()
-                .all(|it| self.reports.contains_key(&it.id) || stats.down_nodes.contains(&it.id));
-        if now < since + next.delay && !is_follow_up || !knows_all {
-            self.pending_step = Some((next.delay, since));
+                .all(|it| self.reports.contains_key(&it.id) || cluster.down_nodes.contains(&it.id));
+        if now < since + next.debounce_delay && !is_follow_up || !knows_all {
+            self.pending_step = Some((next.debounce_delay, since));
             return None;
         }
-        self.last_step = Some((next.delay, now));
+        self.last_step = Some((next.debounce_delay, now));
         Some(next.command)
     }
 
@@ -189,21 +191,21 @@ impl Supervisor {
         let (stats, command) = (self.planning_stats(now, view), Command::Arrange(layout));
         // A new cluster is empty, and its nodes may not have reported yet.
         if layout == Layout::New || self.first_report_at.is_none() {
-            return Ok(adjust_command(&stats, view, command, Initiator::Cluster).command);
+            return Ok(adjust_command(&stats, view, command, Initiator::Automatic).command);
         }
         admit_step(&stats, view, command)
     }
 
     /// Accepts, rejects or defers an operator's command. `down` holds the nodes that the leader cannot reach.
-    pub fn admit(
+    pub fn admit_request(
         &mut self,
         now: Time,
         view: MasterView<'_>,
         down: &BTreeSet<NodeId>,
-        request: &Request,
-    ) -> Verdict {
+        request: &OperatorRequest,
+    ) -> AdmissionVerdict {
         if now < self.recheck_at {
-            return Verdict::Deferred;
+            return AdmissionVerdict::Deferred;
         }
         let map = view.master.latest();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
@@ -214,14 +216,14 @@ impl Supervisor {
             self.declared_memory.remove(&node.id);
             self.declared_memory.extend(request.new_node_memory.map(|memory| (node.id, memory)));
         }
-        let stats = self.stats(now, map, down.clone());
-        let AdjustedCommand { command, new_state, check_result } =
+        let stats = self.capacity_stats(now, map, down.clone());
+        let AdjustedCommand { command, resulting_map, check_result } =
             adjust_command(&stats, view, request.command.clone(), Initiator::Operator);
-        let goes_by_sizes = copies_slots(map, &new_state.map)
+        let goes_by_sizes = needs_slot_copying(map, &resulting_map.map)
             || check_result.is_err()
-            || new_state.map.has_drained_members();
+            || resulting_map.map.has_drained_members();
         if goes_by_sizes && !self.has_reports_since(now, request.time, map, down) {
-            return Verdict::Deferred;
+            return AdmissionVerdict::Deferred;
         }
         let will_load = |group| {
             let all = group_members(map, group);
@@ -231,17 +233,21 @@ impl Supervisor {
         match check_result {
             Err(SafetyViolation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
                 self.recheck_at = now + REPLAN_INTERVAL;
-                Verdict::Deferred
+                AdmissionVerdict::Deferred
             }
             Err(violation) if !request.is_forced => {
-                let Some(leftovers) = blocked_by_leftovers(stats, view, &request.command) else {
-                    return Verdict::Refused(violation);
+                let Some(leftovers) = leftover_replica_error(stats, view, &request.command) else {
+                    return AdmissionVerdict::Refused(violation);
                 };
-                let until = request.time + DELETION_TIMEOUT;
+                let until = request.time + REPLICA_DELETION_TIMEOUT;
                 self.recheck_at = until.min(now + REPLAN_INTERVAL);
-                if now < until { Verdict::Deferred } else { Verdict::Refused(leftovers) }
+                if now < until {
+                    AdmissionVerdict::Deferred
+                } else {
+                    AdmissionVerdict::Refused(leftovers)
+                }
             }
-            _ => Verdict::Admitted(command),
+            _ => AdmissionVerdict::Admitted(command),
         }
     }
 
@@ -255,14 +261,14 @@ impl Supervisor {
     ) -> bool {
         let is_awaited = |node: &NodeId| match self.reports.get(node) {
             Some(report) => report.is_fresh(now) && report.received_at <= then,
-            None => !self.is_warmed_up(now),
+            None => !self.has_awaited_reports(now),
         };
         let mut up = map.nodes.iter().map(|node| node.id).filter(|node| !down.contains(node));
         now >= then + REPORT_LIFETIME || !up.any(|node| is_awaited(&node))
     }
 
-    /// Whether this leader has collected reports long enough for every node to have sent one.
-    fn is_warmed_up(&self, now: Time) -> bool {
+    /// Whether this shard master leader has waited long enough to have a status report from every live node.
+    fn has_awaited_reports(&self, now: Time) -> bool {
         self.first_report_at.is_some_and(|began| began + REPORT_LIFETIME <= now)
     }
 
@@ -271,7 +277,7 @@ impl Supervisor {
         let back = self.down_nodes.iter().filter(|(node, _)| !down.contains_key(node));
         for (_, &back_s) in back {
             let others =
-                self.down_nodes.iter().filter(|it| it.1.abs_diff(back_s) <= CORRELATION_WINDOW_S);
+                self.down_nodes.iter().filter(|it| it.1.abs_diff(back_s) <= CORRELATED_FAILURE_S);
             self.downtime_reset_at.extend(others.map(|(&node, _)| (node, now)));
         }
         self.downtime_reset_at.retain(|node, _| down.contains_key(node));
@@ -280,7 +286,7 @@ impl Supervisor {
 
     /// Builds the response to a node's report. Only the leader's node gets readmission tasks, so they never run twice.
     pub fn respond(&mut self, node: NodeId, own: NodeId) -> PlanStatus {
-        let mut chores = self.tasks.remove(&node).unwrap_or_default();
+        let mut chores = self.tasks_by_node.remove(&node).unwrap_or_default();
         // Treat the node as busy with its new tasks until its next report.
         if let Some(report) = self.reports.get_mut(&node).filter(|_| chores != NodeTasks::default())
         {
@@ -297,8 +303,8 @@ impl Supervisor {
         Self::plan_status(&self.plan_input(now, wall, view, &self.planning_stats(now, view))).1
     }
 
-    fn plan_status(input: &PlanInput<'_>) -> (Plan, PlanStatus) {
-        let plan = Plan::compute(input);
+    fn plan_status(input: &PlanInput<'_>) -> (PlacementPlan, PlanStatus) {
+        let plan = PlacementPlan::compute(input);
         let readmits = plan
             .nodes_to_readmit
             .first()
@@ -307,8 +313,8 @@ impl Supervisor {
             policy: input.policy.clone(),
             next: plan.next_step.as_ref().and_then(CheckedStep::description).or(readmits),
             waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(input)).collect(),
-            spreading: describe_spreading(input),
-            steps: input.view.master.last_steps(),
+            spreading: describe_slot_spreading(input),
+            steps: input.view.master.recent_auto_steps(),
             backups: input
                 .view
                 .master
@@ -334,17 +340,23 @@ impl Supervisor {
             .collect()
     }
 
-    /// Collects the inputs for automatic steps. A node that only the leader cannot reach is kept, but gets no data.
+    /// Collects data sizes and node capacities for the planner. A node that only the shard master's leader cannot reach
+    /// keeps its replicas, but gets no new data.
     fn planning_stats(
         &self,
         now: Time,
         MasterView { master, leader, .. }: MasterView<'_>,
-    ) -> Stats {
+    ) -> CapacityStats {
         let missed = self.reports.get(&leader).into_iter().flat_map(|it| &it.state.down);
-        self.stats(now, master.latest(), missed.map(|it| it.0).collect())
+        self.capacity_stats(now, master.latest(), missed.map(|it| it.0).collect())
     }
 
-    fn stats(&self, now: Time, map: &ShardMap, down_nodes: BTreeSet<NodeId>) -> Stats {
+    fn capacity_stats(
+        &self,
+        now: Time,
+        map: &ShardMap,
+        down_nodes: BTreeSet<NodeId>,
+    ) -> CapacityStats {
         let fresh = self.fresh_reports(now);
         // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
@@ -354,10 +366,12 @@ impl Supervisor {
         );
         let declared = self.declared_memory.iter().map(|(&node, &memory)| {
             let state = NodeState { memory, maxmemory, evicts, ..NodeState::default() };
-            (node, Capacity::new(&state, evictable))
+            (node, MemoryCapacity::new(&state, evictable))
         });
-        let reported =
-            self.reports.iter().map(|(&node, it)| (node, Capacity::new(&it.state, evictable)));
+        let reported = self
+            .reports
+            .iter()
+            .map(|(&node, it)| (node, MemoryCapacity::new(&it.state, evictable)));
         let unmapped = self.reports.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
             let others =
                 it.state.replicas.iter().filter(|it| !group_members(map, it.0).contains(node));
@@ -369,9 +383,9 @@ impl Supervisor {
             !owners.contains_key(&it.id)
                 && (2 * lost >= it.members.len() || self.quorumless_groups.contains(&it.id))
         });
-        Stats {
+        CapacityStats {
             quorumless_groups: quorumless.map(|it| it.id).collect(),
-            sizes: self.sizes.estimate(map, &fresh),
+            sizes: self.reported_sizes.estimate(map, &fresh),
             capacities: declared.chain(reported).collect(),
             leftover_sizes: unmapped.collect(),
             down_nodes,
@@ -419,7 +433,7 @@ impl Supervisor {
         now: Time,
         wall: WallTime,
         view: MasterView<'a>,
-        stats: &'a Stats,
+        stats: &'a CapacityStats,
     ) -> PlanInput<'a> {
         let (master, map) = (view.master, view.master.latest());
         let refused =
@@ -443,12 +457,12 @@ impl Supervisor {
 }
 
 /// Returns the error for a command that passes the safety check only once leftover replicas are deleted.
-fn blocked_by_leftovers(
-    mut stats: Stats,
+fn leftover_replica_error(
+    mut stats: CapacityStats,
     view: MasterView<'_>,
     command: &Command,
 ) -> Option<SafetyViolation> {
-    let sizes = stats.leftover_sizes.keys().map(|&node| (stats.used_bytes(node, 0), node));
+    let sizes = stats.leftover_sizes.keys().map(|&node| (stats.node_memory_used(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
     stats.leftover_sizes.clear();
     let verdict = adjust_command(&stats, view, command.clone(), Initiator::Operator).check_result;
@@ -462,8 +476,8 @@ fn down_nodes(health: &BTreeMap<NodeId, NodeHealth<'_>>) -> impl Iterator<Item =
     })
 }
 
-/// Describes when memory use will spread the slots over more groups, if they are still kept together.
-fn describe_spreading(input: &PlanInput<'_>) -> Option<String> {
+/// Describes when growing memory use will spread the slots over more groups, if they are still kept together.
+fn describe_slot_spreading(input: &PlanInput<'_>) -> Option<String> {
     let (share, node) = input.fullest_node().filter(|_| input.map.layout.is_automatic())?;
     let owners = input.groups().filter(|it| input.slot_counts.contains_key(&it.id));
     let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
@@ -471,7 +485,7 @@ fn describe_spreading(input: &PlanInput<'_>) -> Option<String> {
         input.candidates().into_iter().filter(|it| !holders.contains(it)).collect();
     let targets = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
     let seconds = input.group_bytes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
-    let restart = if seconds < SLOW_RESTART_S {
+    let restart = if seconds < SLOW_RESTART_THRESHOLD_S {
         String::new()
     } else {
         format!(

@@ -12,7 +12,7 @@ use super::*;
 use crate::layout_owners::tests::node_info;
 use crate::{
     BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, NodeTasks,
-    Overrides, PolicyChange, Refusal, Schedule, ShardMap, Step,
+    PolicyChange, PolicyOverrides, Refusal, Schedule, ShardMap, Step,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
@@ -36,24 +36,24 @@ struct World {
     /// The undeleted replicas that the map no longer lists, with their sizes, and the second at which they are deleted.
     leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
     version: ClusterVersion,
-    steps: Vec<String>,
+    step_descriptions: Vec<String>,
     tasks: Vec<(NodeId, NodeTasks)>,
 }
 
 impl World {
     /// Creates a cluster with its slots in few groups, which balances over all nodes even with little data.
     fn new(nodes: u64, zones: u64) -> Self {
-        let mut world = Self::initial(nodes, zones);
+        let mut world = Self::with_initial_map(nodes, zones);
         _ = world.apply(&Command::Arrange(Layout::New));
         let mut map = world.map().clone();
         map.layout = Layout::Manual;
         world.master = Master::new(map);
-        world.set_policy(Overrides::for_new_cluster(true)).unwrap();
+        world.set_policy(PolicyOverrides::for_new_cluster(true)).unwrap();
         world
     }
 
     /// Creates a cluster with its initial map. Pairs of nodes share a zone, which is the worst case for that map.
-    fn initial(nodes: u64, zones: u64) -> Self {
+    fn with_initial_map(nodes: u64, zones: u64) -> Self {
         let map =
             ShardMap::initial((1..=nodes).map(node_info).collect(), nodes.try_into().unwrap());
         let mut world = Self {
@@ -69,7 +69,7 @@ impl World {
             unreported_groups: BTreeSet::new(),
             leftover_replicas: (Vec::new(), 0),
             version: ClusterVersion::NEWEST,
-            steps: Vec::new(),
+            step_descriptions: Vec::new(),
             tasks: Vec::new(),
         };
         for id in 1..=nodes {
@@ -111,7 +111,7 @@ impl World {
         self.down_since.extend(ids.into_iter().map(|id| (NodeId(id), self.now_s)));
     }
 
-    fn set_policy(&mut self, settings: Overrides) -> Result<u64, Refusal> {
+    fn set_policy(&mut self, settings: PolicyOverrides) -> Result<u64, Refusal> {
         self.apply(&Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() }))
     }
 
@@ -180,16 +180,20 @@ impl World {
                 let state = NodeState { replicas, kept, down, refused, groups, ..configured };
                 self.supervisor.record_report(now, map, node, state);
             }
-            let settled_groups = &map.all_groups().map(|it| it.id).collect();
-            let view =
-                MasterView { master: &self.master, version: self.version, leader, settled_groups };
+            let converged_groups = &map.all_groups().map(|it| it.id).collect();
+            let view = MasterView {
+                master: &self.master,
+                version: self.version,
+                leader,
+                converged_groups,
+            };
             let command = self.supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
             let tasks_of = |node| (node, self.supervisor.respond(node, leader).chores);
             let tasks = up.into_iter().take(9).map(tasks_of);
             self.tasks.extend(tasks.filter(|it| it.1 != NodeTasks::default()));
         }
-        std::mem::take(&mut self.steps)
+        std::mem::take(&mut self.step_descriptions)
     }
 
     fn apply_and_check(&mut self, command: &Command) {
@@ -197,7 +201,7 @@ impl World {
         self.apply(command).unwrap();
         self.assert_none_is_overfilled(&held, command);
         if let Command::Take(Step { reason, .. }) = command.base() {
-            self.steps.push(reason.clone());
+            self.step_descriptions.push(reason.clone());
             let owners = Slot::all()
                 .map(|slot| (before.group_of(slot), self.master.latest().group_of(slot)));
             self.assert_tolerance(&before, owners.chain([(META, META)]).collect(), reason);
@@ -249,7 +253,7 @@ impl World {
         self.supervisor.respond(NodeId(0), NodeId(1)).waits.join("; ")
     }
 
-    /// The true bytes of each group that owns slots.
+    /// Returns the actual data size of each group that owns slots.
     fn group_sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
         for (first, last, group) in self.master.latest().ranges() {
@@ -259,7 +263,7 @@ impl World {
         sizes
     }
 
-    /// The true bytes of each node that holds slots.
+    /// Returns the actual size of the replicas on each node that holds slots.
     fn bytes_by_node(&self) -> BTreeMap<NodeId, u64> {
         let mut held = BTreeMap::new();
         for (group, bytes) in self.group_sizes() {
@@ -283,7 +287,7 @@ impl World {
             let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
             assert!(least * 5 > most * 4, "zone {zone}: {bytes:?}");
         }
-        for exposure in self.master.policy().zone_exposures(self.master.latest(), &[]) {
+        for exposure in self.master.policy().zone_loss_impacts(self.master.latest(), &[]) {
             assert_eq!(exposure.stops, [], "{}", exposure.zone);
         }
     }
@@ -412,8 +416,8 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
 fn operator_settings_override_automatic_steps() {
     let change = Command::SetPolicy;
     let pins = (0..=6).map(|it| (GroupId(it), true)).collect();
-    let pause = Overrides { is_paused: Some(true), ..Overrides::default() };
-    let never = Overrides { replace_after_s: Some(0), ..Overrides::default() };
+    let pause = PolicyOverrides { is_paused: Some(true), ..PolicyOverrides::default() };
+    let never = PolicyOverrides { replace_after_s: Some(0), ..PolicyOverrides::default() };
     for command in [
         change(PolicyChange { maintenance: vec![(NodeId(6), true)], ..PolicyChange::default() }),
         change(PolicyChange { settings: pause, ..PolicyChange::default() }),
@@ -449,7 +453,9 @@ fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
         world.report(id).flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
-    world.set_policy(Overrides { replace_after_s: Some(7), ..Overrides::default() }).unwrap();
+    world
+        .set_policy(PolicyOverrides { replace_after_s: Some(7), ..PolicyOverrides::default() })
+        .unwrap();
     world.run(20);
     assert_eq!(world.master.policy().replace_after_s, 7, "flags that stay undo no command");
 }
@@ -477,7 +483,7 @@ fn a_node_with_an_empty_disk_is_let_in_only_if_the_others_can_commit() {
 #[test]
 fn replicas_and_the_leaders_zone_change_online() {
     let mut world = World::new_converged(6, 3);
-    let replicas = |count| Overrides { replicas: Some(count), ..Overrides::default() };
+    let replicas = |count| PolicyOverrides { replicas: Some(count), ..PolicyOverrides::default() };
     for count in [7, 4] {
         let refusal = Refusal::InvalidReplicaCount { replicas: count.into(), nodes: 6 };
         assert_eq!(world.set_policy(replicas(count)), Err(refusal));
@@ -487,7 +493,7 @@ fn replicas_and_the_leaders_zone_change_online() {
         assert!(world.map().all_groups().all(|it| it.members.len() == usize::from(count)));
     }
     let leader_zone = Some("z2".to_owned());
-    world.set_policy(Overrides { leader_zone, ..Overrides::default() }).unwrap();
+    world.set_policy(PolicyOverrides { leader_zone, ..PolicyOverrides::default() }).unwrap();
     world.kill([5]);
     world.run(400);
     assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(6)));
@@ -498,7 +504,7 @@ fn replicas_and_the_leaders_zone_change_online() {
 fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
     let mut world = World::new_converged(3, 0);
     let leader_zone = Some("near".to_owned());
-    world.set_policy(Overrides { leader_zone, ..Overrides::default() }).unwrap();
+    world.set_policy(PolicyOverrides { leader_zone, ..PolicyOverrides::default() }).unwrap();
     world.start(2, "near");
     assert_eq!(world.converge().len(), 1);
     assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(2)));
@@ -531,18 +537,22 @@ fn a_failed_backup_is_retried_on_another_node() {
     let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
     world.reports.values_mut().for_each(|state| state.backup.verifies = true);
-    let takers = |world: &mut World, work: BackupWork| {
+    let takers = |world: &mut World, work: BackupTaskState| {
         world.report(1).backup = work;
         world.run(2);
         let tasks = world.tasks.drain(..);
         tasks.map(|(node, tasks)| (node.0, tasks.back_up.is_some())).collect::<Vec<_>>()
     };
-    let idle = BackupWork { verifies: true, ..BackupWork::default() };
+    let idle = BackupTaskState { verifies: true, ..BackupTaskState::default() };
     let failed =
-        |ago_s| BackupWork { failure: Some(("no room".to_owned(), ago_s)), ..idle.clone() };
-    assert_eq!(takers(&mut world, BackupWork::default()), [(2, true)], "n1 is of an old release");
+        |ago_s| BackupTaskState { failure: Some(("no room".to_owned(), ago_s)), ..idle.clone() };
+    assert_eq!(
+        takers(&mut world, BackupTaskState::default()),
+        [(2, true)],
+        "n1 is of an old release"
+    );
     assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
-    assert_eq!(takers(&mut world, BackupWork { is_busy: true, ..idle.clone() }), []);
+    assert_eq!(takers(&mut world, BackupTaskState { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);
     let troubles = world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles;
     assert_eq!(troubles, ["the schedule of backups fails on n1: no room"]);
@@ -563,7 +573,7 @@ fn a_failed_backup_is_retried_on_another_node() {
     assert_eq!(takers(&mut world, idle.clone()), []);
     world.now_s += 3_600;
     assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
-    world.report(2).backup = BackupWork { misses_backups: true, ..failed(20) };
+    world.report(2).backup = BackupTaskState { misses_backups: true, ..failed(20) };
     world.run(2);
     assert!(matches!(&world.tasks[..], [(NodeId(1), chores)] if chores.doubts_directory));
 }

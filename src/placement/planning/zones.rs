@@ -3,14 +3,14 @@
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::formatting::join;
-use super::plan_input::{MoveBatch, PlanInput, Proposal};
+use super::plan_input::{MoveBatch, PlanInput, ProposedStep};
 use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer replicas of the same group.
 pub(super) fn spread_across_zones(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
-) -> Option<Proposal> {
+) -> Option<ProposedStep> {
     let (policy, targets) = (input.policy, input.candidates());
     let unknown: Vec<_> = targets.iter().filter(|node| !policy.zones.contains_key(node)).collect();
     if !unknown.is_empty() {
@@ -22,7 +22,7 @@ pub(super) fn spread_across_zones(
     let mut batch = MoveBatch::new(input);
     let is_known = |group: GroupId| !input.stats.sizes.unreported_groups.contains(&group);
     for group in input.groups().filter(|it| !policy.skips_balancing(it.id) && is_known(it.id)) {
-        let (mut members, footprint) = (group.members.clone(), input.footprint(group.id));
+        let (mut members, footprint) = (group.members.clone(), input.group_footprint(group.id));
         loop {
             let zone_peers = |node: NodeId| policy.in_zone(&members, node, node);
             let cost = |&node: &NodeId| {
@@ -33,7 +33,9 @@ pub(super) fn spread_across_zones(
                 let to = batch.pick_target_node(group.id, &members, from, &targets)?;
                 (policy.in_zone(&members, to, from) < zone_peers(from)).then_some((from, to))
             });
-            if !step.is_some_and(|(from, to)| batch.replace(group.id, &mut members, from, to)) {
+            if !step.is_some_and(|(from, to)| {
+                batch.try_replace_member(group.id, &mut members, from, to)
+            }) {
                 break;
             }
         }
@@ -41,11 +43,11 @@ pub(super) fn spread_across_zones(
     let reason = format!("replicas share a zone: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
-    has_any.then_some(Proposal { reason, action, delay: Micros(0) })
+    has_any.then_some(ProposedStep { reason, action, delay: Micros(0) })
 }
 
 /// Changes preferred leaders after a node's `--zone` has moved it into or out of the preferred leader zone.
-pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<ProposedStep> {
     let policy = input.policy;
     let is_misplaced = |it: &&GroupInfo| {
         !policy.skips_balancing(it.id)
@@ -55,5 +57,5 @@ pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option
     let reason = format!("have {} led in zone {}", join(&misplaced), policy.leader_zone);
     // A `Place` action without groups suffices, because applying it replaces all ineligible leaders.
     let action = Action::Place { groups: Vec::new(), lost_nodes: Vec::new() };
-    (!misplaced.is_empty()).then_some(Proposal { reason, action, delay: Micros(0) })
+    (!misplaced.is_empty()).then_some(ProposedStep { reason, action, delay: Micros(0) })
 }

@@ -81,7 +81,7 @@ fn as_many_groups_as_cores_gives_each_core_one_leader_and_equal_replicas() {
             let map = map.expect("a valid list");
             for node in &map.nodes {
                 for core in (0..smp).map(CoreId) {
-                    let here: Vec<_> = map.groups_on(node.id, core, smp).collect();
+                    let here: Vec<_> = map.groups_on_core(node.id, core, smp).collect();
                     let led = here.iter().filter(|group| group.preferred_leader == node.id);
                     assert_eq!((here.len(), led.count()), (3, 1), "{count}×{smp} {}", node.id);
                 }
@@ -149,7 +149,7 @@ fn inconsistent_map_parts_get_specific_errors() {
         draining: vec![],
         leaving: vec![],
         layout: Layout::Manual,
-        ranges: ranges.to_vec(),
+        slot_ranges: ranges.to_vec(),
         handovers: vec![],
     };
     let refused =

@@ -61,7 +61,7 @@ impl Raft {
         if !self.liveness.record(peer, None) {
             return;
         }
-        self.forwarding.reset(peer, output);
+        self.forwarding.abandon_requests_to(peer, output);
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 follower.forwarded_reads.fail_all(output);
@@ -70,7 +70,7 @@ impl Raft {
                 }
             }
             Role::Leader(leader) => {
-                leader.reads.drop_forwarded_by(peer);
+                leader.reads.drop_reads_from(peer);
                 if !self.has_live_quorum() {
                     self.wake(now);
                 }
@@ -91,7 +91,7 @@ impl Raft {
             && self.membership.current().is_voter(leader)
     }
 
-    /// Whether this follower needs no election timer: its leader is alive and unsuspected, and its log is all committed.
+    /// Whether this follower needs no election timer: its leader is up and believed to lead, and all entries are committed.
     pub(crate) fn is_election_timer_paused(&self) -> bool {
         let Role::Follower(follower) = &self.role else { return false };
         !follower.suspects_leader
@@ -147,20 +147,21 @@ impl Raft {
     /// Forgets a leader that is known to have failed or stepped down, and schedules an early election.
     pub(crate) fn handle_leader_loss(&mut self, now: Time, output: &mut Output) {
         self.become_follower(now, None, output);
-        let election_at = self.vote_withheld_until(now).unwrap_or(now) + self.campaign_stagger();
+        let election_at =
+            self.vote_withheld_until(now).unwrap_or(now) + self.staggered_campaign_delay();
         let Role::Follower(follower) = &mut self.role else { return };
         follower.election_at = election_at;
     }
 
     /// Returns the delay before campaigning when all voters learn of a leader's failure at once. Voters are
     /// staggered by a heartbeat interval to avoid split votes. The preferred leader does not wait.
-    pub(crate) fn campaign_stagger(&mut self) -> Micros {
+    pub(crate) fn staggered_campaign_delay(&mut self) -> Micros {
         if self.config.preferred_leader == Some(self.config.node) {
             return Micros(0);
         }
         let interval = self.config.heartbeat_interval.0;
         let random = self.random.u64(0..(interval / 4).max(1));
-        Micros(interval * self.campaign_rank() + random + self.priority_delay(None).0)
+        Micros(interval * self.campaign_rank() + random + self.preferred_leader_head_start(None).0)
     }
 
     /// Returns how many possibly live voters campaign before this one. The order differs by group, so that a failed
@@ -177,7 +178,7 @@ impl Raft {
 
     /// Returns the extra delay that lets the preferred leader campaign first: one election timeout, or zero if that
     /// node is this one, is down, is not a voter, or is the current `leader`.
-    pub(crate) fn priority_delay(&self, leader: Option<NodeId>) -> Micros {
+    pub(crate) fn preferred_leader_head_start(&self, leader: Option<NodeId>) -> Micros {
         let electable = |&node: &NodeId| {
             node != self.config.node
                 && Some(node) != leader

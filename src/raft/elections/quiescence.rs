@@ -89,7 +89,7 @@ impl Raft {
                 && peer.config_applied_index < self.configuration_index()
         };
         let is_synced = |peer: &Progress| {
-            let is_caught_up = peer.is_caught_up(last) && peer.reported_commit == last;
+            let is_caught_up = peer.is_caught_up(last) && peer.reported_commit_index == last;
             !self.liveness.is_up(peer.node) || is_caught_up && !apply_lags(peer)
         };
         self.config.shared_detector

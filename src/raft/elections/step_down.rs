@@ -41,7 +41,7 @@ impl Raft {
         assert_ne!(leader, Some(self.config.node), "follows itself");
         let election_at = match &self.role {
             Role::Follower(follower) if leader.is_none() => follower.election_at,
-            _ => now + self.election_timeout_after(leader),
+            _ => now + self.follower_election_timeout(leader),
         };
         let leader_run_id = leader.and_then(|leader| self.liveness.run_id(leader));
         let follower = Follower::new(now);

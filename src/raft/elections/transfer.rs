@@ -13,7 +13,7 @@
 
 use sunstar_base::{NodeId, Time};
 
-use crate::state::{Leader, NEVER, Raft, Role, Transfer};
+use crate::state::{Leader, LeadershipTransfer, NEVER, Raft, Role};
 use crate::types::{Bug, MessageBody, Output, TransferError};
 
 impl Raft {
@@ -42,7 +42,7 @@ impl Raft {
         if !voter || to == self.config.node || in_doubt {
             return Err(TransferError::NotAnotherVoter);
         }
-        role.transfer = Some(Transfer { to, deadline, timeout_now_sent: false });
+        role.transfer = Some(LeadershipTransfer { to, deadline, timeout_now_sent: false });
         self.wake(now);
         self.advance_transfer(to, output);
         Ok(())

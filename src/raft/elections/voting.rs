@@ -18,8 +18,8 @@
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
 
 use crate::state::{
-    CandidateState, EntryId, Leader, LeaderLease, Progress, Raft, ReadRounds, ReadTargets, Role,
-    VoteResult, is_restart_marker, quorum,
+    CandidateState, EntryId, Leader, LeaderLease, Progress, Raft, ReadHeartbeatTargets, ReadRounds,
+    Role, VoteResult, is_restart_marker, quorum,
 };
 use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
 
@@ -60,7 +60,7 @@ impl Raft {
 
     /// Delays the election until a leader's lease has expired. Until then this replica may not vote even for itself.
     fn postpone_election(&mut self, until: Time) {
-        let at = until + self.campaign_stagger();
+        let at = until + self.staggered_campaign_delay();
         match &mut self.role {
             Role::Follower(follower) => follower.election_at = at,
             Role::PreCandidate(candidacy) | Role::Candidate(candidacy) => {
@@ -317,7 +317,7 @@ impl Raft {
             check_quorum_grace: Micros(0),
             lease: LeaderLease::default(),
             reads: ReadRounds::default(),
-            read_targets: ReadTargets::default(),
+            read_targets: ReadHeartbeatTargets::default(),
         });
         let noop = Entry {
             term: self.hard_state.term,

@@ -11,35 +11,35 @@ use super::super::{Entry, EntryKind, MessageBody};
 /// How long a replica stays unfit to lead after a disk stall, in election timeouts.
 const STALL_COOLDOWN_TIMEOUTS: u64 = 5;
 
-/// How much work a replica can accept. Each level also declines everything that the previous levels do.
+/// A replica's level of load shedding. Each level also drops all messages that the previous levels drop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fitness {
-    /// The replica accepts all messages.
+    /// The replica is healthy, so it drops no incoming Raft messages.
     #[default]
     Fit,
     /// The replica declines leadership transfers, for example because its disk is nearly full.
     Unfit,
     /// The replica drops appends with commands, but accepts the small entries that a new leader needs to serve reads.
     Saturated,
-    /// The replica drops all entries, even empty ones, which in a multi-leader group are frequent enough to fill a disk.
+    /// The replica drops all incoming entries, even empty ones, of which a multi-leader group sends enough to fill a disk.
     Exhausted,
     /// The replica drops even empty appends, because their responses would queue behind its stalled disk.
     Stalled,
 }
 
 impl Fitness {
-    /// Returns when a log write started at `started_at` counts as stalled. By then an election costs less than waiting.
-    pub fn stalls_at(started_at: Time, election_timeout: Micros) -> Time {
-        started_at + election_timeout
+    /// Returns when a log write that `began` at this time counts as stalled. By then an election costs less than waiting.
+    pub fn stalls_at(began: Time, election_timeout: Micros) -> Time {
+        began + election_timeout
     }
 
-    /// Returns until when a replica should not lead after a disk stall at `stalled_at`, since a slow disk soon stalls
+    /// Returns until when a replica should not lead after its disk `stalled`, since a slow disk soon stalls
     /// again.
-    pub fn unfit_until(stalled_at: Time, election_timeout: Micros) -> Time {
-        stalled_at + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
+    pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
+        stalled + Micros(STALL_COOLDOWN_TIMEOUTS * election_timeout.0)
     }
 
-    /// Returns whether a replica at this fitness level drops the message, as if the network had lost it.
+    /// Returns whether a replica at this level of overload drops the message, as if the network had lost it.
     #[inline]
     pub fn declines(self, body: &MessageBody) -> bool {
         let has_command = |it: &Entry| it.kind == EntryKind::Command && !it.payload.is_empty();

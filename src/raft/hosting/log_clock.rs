@@ -30,9 +30,9 @@ pub struct LogClock {
     /// The log time at the local time `base_local_time`. It advances from there with this node's monotonic clock.
     base_log_time: WallTime,
     base_local_time: Time,
-    /// Whether the clock was synchronised since this replica started, so that it accounts for any downtime.
+    /// Whether this estimate of log time was synchronised since the replica started, and so includes any downtime.
     pub has_counted: bool,
-    /// The clocks that other members reported while no leader was known.
+    /// The log time of each other member that reported one while no leader was known.
     peer_clocks: Vec<(NodeId, Self)>,
     /// The latest term in which this replica became leader.
     pub led: Term,
@@ -85,8 +85,8 @@ impl LogClock {
             .push((from, Self { base_log_time: time, base_local_time: now, ..Self::default() }));
     }
 
-    /// Sets the clock when this replica becomes leader. `wall_times` returns the members' wall-clock times.
-    pub fn lead(&mut self, now: Time, term: Term, wall_times: impl FnOnce() -> Vec<WallTime>) {
+    /// Sets the clock when this replica becomes leader. `walls` returns the members' wall-clock times.
+    pub fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
         let mut times: Vec<WallTime> =
             self.peer_clocks.drain(..).map(|(_, clock)| clock.read(now)).collect();
@@ -95,7 +95,7 @@ impl LogClock {
             times.push(own);
             lower_middle(times)
         } else {
-            let others = lower_middle(times).or_else(|| lower_middle(wall_times()));
+            let others = lower_middle(times).or_else(|| lower_middle(walls()));
             // This replica's log clock did not advance while its process was down, so it is only a lower bound.
             others.map(|time| time.max(own))
         };
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_follower_whose_clock_runs_fast_stays_with_its_leader() {
         let mut clock = LogClock::default();
-        // A drift of 100 µs per second adds up to about nine seconds per day.
+        // This follower's clock gains 100 µs per second, which adds up to about nine seconds per day.
         let own = |seconds: u64| Time(seconds * (SECOND + 100));
         for seconds in (0..=86_400).step_by(60) {
             clock.follow(own(seconds), WallTime(seconds * SECOND));

@@ -26,7 +26,8 @@ impl RoundTime {
         Micros(self.0 / 64)
     }
 
-    /// Whether rounds are short enough to delay commands for batching. Longer ones are I/O-bound, and better pipelined.
+    /// Whether replication rounds are short enough to delay commands for batching. Longer ones are I/O-bound, and
+    /// better pipelined.
     #[inline]
     pub fn is_short(&self) -> bool {
         self.get() <= Self::SHORT_ROUND_MAX

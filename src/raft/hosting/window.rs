@@ -13,7 +13,7 @@ use sunstar_base::{Micros, Time};
 /// The flow-control window grows to at most this multiple of the bytes observed in flight.
 const GROWTH_FACTOR_MAX: u64 = 3;
 
-/// The limit of unacknowledged bytes on one link.
+/// An adaptive flow-control window: the limit on unacknowledged bytes on the connection to one peer.
 #[derive(Clone, Debug)]
 pub struct Window {
     bytes_range: RangeInclusive<u64>,
@@ -42,7 +42,7 @@ impl Window {
     /// Adjusts the window when a message is acknowledged. It was sent at `sent_at`, as the last of `in_flight` bytes.
     pub fn acknowledged(&mut self, now: Time, sent_at: Time, in_flight: u64) {
         let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
-        // If the route gets longer, the window shrinks to its minimum, where the round trip is measured again.
+        // Remeasure the round trip at the minimum window, to which the window shrinks if network latency has risen.
         if in_flight <= *self.bytes_range.start() || delay < self.round_trip {
             self.round_trip = delay;
         }
@@ -50,7 +50,7 @@ impl Window {
         let mut bytes =
             (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH_FACTOR_MAX * in_flight);
         if delay.0 <= allowed && bytes < self.limit_bytes {
-            // An underused window decays, because the link may have become slower without being measured.
+            // Gradually shrink a window that is not being filled, because the network may have slowed down unnoticed.
             if now.since(self.updated_at).0 < timeout {
                 return;
             }

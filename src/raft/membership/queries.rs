@@ -65,8 +65,9 @@ impl Raft {
         self.is_voter_in(self.membership.current()) || before.is_some_and(|c| self.is_voter_in(c))
     }
 
-    /// Whether this node, with its current disk, is a voter in `configuration`. Rule: a new disk never campaigns under a
-    /// replayed configuration that names its predecessor. It could win without the entries that the old disk acknowledged.
+    /// Whether this node, with its current disk, is a voter in `configuration`. Rule: a new disk never campaigns under
+    /// a replayed configuration that names the old disk. It could win without the entries that the old disk
+    /// acknowledged.
     fn is_voter_in(&self, configuration: &Configuration) -> bool {
         let (own_id, incarnation) = (self.config.node, self.config.incarnation);
         let named = configuration.incarnation_of(own_id).zip(incarnation);

@@ -104,7 +104,7 @@ impl Raft {
             return Err(ConfigurationError::Joint.into());
         }
         let current = self.configuration();
-        current.check_incarnations_kept(target)?;
+        current.check_voter_disks_unchanged(target)?;
         if target == current {
             return Err(ReconfigureError::NoChange);
         }
@@ -151,13 +151,13 @@ impl Raft {
             if self.transfer_target().is_none() {
                 self.leave_joint(now, output);
             } else {
-                self.update_peers(now);
+                self.sync_peers_with_config(now);
             }
             return;
         }
         if self.membership.current_index() > before {
-            self.notify_removed(output);
-            self.update_peers(now);
+            self.notify_removed_members(output);
+            self.sync_peers_with_config(now);
             self.hand_over_if_removed(now, output);
         }
         self.promote_if_caught_up(now, output);
@@ -184,7 +184,7 @@ impl Raft {
 
     /// Notifies removed members that their removal is committed, so that they never campaign again. It uses an
     /// append, because a heartbeat commits only up to the match index, which may lag.
-    fn notify_removed(&mut self, output: &mut Output) {
+    fn notify_removed_members(&mut self, output: &mut Output) {
         let members: Vec<NodeId> = self.configuration().members().collect();
         let Some((leader, sender)) = self.as_leader() else { return };
         for peer in leader.peers.iter().filter(|peer| !members.contains(&peer.node)) {
@@ -210,7 +210,7 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             leader.lease.expire();
         }
-        self.update_peers(now);
+        self.sync_peers_with_config(now);
         self.send_appends_to_all(now, output);
         self.resend_read_round(now, output);
         self.confirm_reads(output);
@@ -218,7 +218,7 @@ impl Raft {
     }
 
     /// Keeps one `Progress` per follower. Removed members stay until their removal commits, so that they learn of it.
-    fn update_peers(&mut self, now: Time) {
+    fn sync_peers_with_config(&mut self, now: Time) {
         let targets = self.replication_targets();
         let last_index = self.log.last_index();
         let members = self.membership.current();

@@ -109,7 +109,10 @@ impl Configuration {
     }
 
     /// Checks that no current member is a voter in `target` with a different incarnation (disk).
-    pub(crate) fn check_incarnations_kept(&self, target: &Self) -> Result<(), ConfigurationError> {
+    pub(crate) fn check_voter_disks_unchanged(
+        &self,
+        target: &Self,
+    ) -> Result<(), ConfigurationError> {
         let other = |&&node: &&NodeId| {
             self.is_member(node) && self.incarnation_of(node) != target.incarnation_of(node)
         };
@@ -193,12 +196,12 @@ mod tests {
             ..three.clone()
         };
         let error = Err(ConfigurationError::OtherIncarnation(NodeId(2)));
-        assert_eq!(three.check_incarnations_kept(&known(7)), error);
-        assert_eq!(known(7).check_incarnations_kept(&known(8)), error);
-        let checked = known(7).check_incarnations_kept(&three);
+        assert_eq!(three.check_voter_disks_unchanged(&known(7)), error);
+        assert_eq!(known(7).check_voter_disks_unchanged(&known(8)), error);
+        let checked = known(7).check_voter_disks_unchanged(&three);
         assert_eq!(checked, error, "nor does it forget which it is");
-        assert_eq!(known(7).check_incarnations_kept(&known(7)), Ok(()));
+        assert_eq!(known(7).check_voter_disks_unchanged(&known(7)), Ok(()));
         let other = Configuration::new([1, 3].map(NodeId));
-        assert_eq!(other.check_incarnations_kept(&known(7)), Ok(()), "it comes as that");
+        assert_eq!(other.check_voter_disks_unchanged(&known(7)), Ok(()), "it comes as that");
     }
 }

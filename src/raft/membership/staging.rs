@@ -77,14 +77,13 @@ impl Raft {
         }
     }
 
-    /// Whether the host's state machine has reached the current configuration's entry; true if the host reports no
-    /// progress.
+    /// Whether the host's state machine has applied the current configuration; true if the host never reports its index.
     pub(crate) fn has_applied_config(&self) -> bool {
         self.state_machine_index.is_none_or(|index| index >= self.configuration_index())
     }
 
-    /// Reports to the leader that the state machine has reached the configuration, if a membership change waits for
-    /// that. The report can be lost, so every heartbeat repeats it.
+    /// Reports to the leader that the state machine has applied the latest configuration, if a membership change waits
+    /// for that. The report can be lost, so every heartbeat repeats it.
     pub(crate) fn report_config_applied(&self, output: &mut Output) {
         let is_awaited = self.state_machine_index.is_some() && self.configuration().is_staged();
         if let Some(leader) = self.leader().filter(|_| is_awaited && self.has_applied_config()) {

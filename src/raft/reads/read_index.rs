@@ -35,7 +35,7 @@ impl Raft {
                 Ok(())
             }
             Role::Leader(_) if self.may_serve_reads() => {
-                self.begin_read_round(now, ReadOrigin::Host(context), output);
+                self.begin_read_round(now, ReadOrigin::Local(context), output);
                 Ok(())
             }
             Role::Leader(_) => Err(ReadError::NotReady),
@@ -72,7 +72,7 @@ impl Raft {
         self.confirm_reads(output);
     }
 
-    /// Resends the latest round's heartbeats if reads are pending, because a new configuration may need other voters.
+    /// Resends the heartbeats that confirm pending reads, because a new configuration may need other voters.
     pub(crate) fn resend_read_round(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(awaited_round) = leader.reads.awaited_round() {
@@ -100,7 +100,7 @@ impl Raft {
         };
         let Some(confirmed) = reached(|peer| peer.acked_read_round) else { return };
         assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
-        let lease_round = reached(|peer| peer.lease_round);
+        let lease_round = reached(|peer| peer.acked_lease_round);
         let committed = self.log.commit_index();
         let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
         while let Some(read) = self.pop_read_if(is_known) {
@@ -129,10 +129,10 @@ impl Raft {
         let is_committed = index.is_none_or(|index| index <= self.commit_index());
         assert!(is_committed, "reads uncommitted {}", read.index);
         match (read.origin, index) {
-            (ReadOrigin::Host(context), Some(index)) => {
+            (ReadOrigin::Local(context), Some(index)) => {
                 output.reads.push(ReadState { context, index });
             }
-            (ReadOrigin::Host(context), None) => output.reads_failed.push(context),
+            (ReadOrigin::Local(context), None) => output.reads_failed.push(context),
             (ReadOrigin::Follower(node, request), index) => {
                 self.send(node, MessageBody::ReadIndexResponse { request, index }, output);
             }
@@ -190,7 +190,7 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        let Some(context) = follower.forwarded_reads.take(request) else { return };
+        let Some(context) = follower.forwarded_reads.take_context(request) else { return };
         match index {
             Some(index) => output.reads.push(ReadState { context, index }),
             None => output.reads_failed.push(context),

@@ -69,14 +69,18 @@ impl Raft {
 
     pub(crate) fn begin_recovery(&mut self, now: Time, doubt: Doubt) {
         let random_id = self.random.u64(1..);
-        let request = self.id_source.as_ref().map_or(random_id, RequestIdSource::recovery_query_id);
-        let needs_new_id =
-            self.id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
+        let request =
+            self.request_id_source.as_ref().map_or(random_id, RequestIdSource::recovery_query_id);
+        let needs_new_request_id =
+            self.request_id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
         let first =
             (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
         let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
-        self.recovery =
-            Some(Recovery { needs_new_id, initial_voters, ..Recovery::new(now, doubt, request) });
+        self.recovery = Some(Recovery {
+            needs_new_request_id,
+            initial_voters,
+            ..Recovery::new(now, doubt, request)
+        });
     }
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
@@ -105,7 +109,7 @@ impl Raft {
     /// Returns when a replica that may have lost data next queries its peers' terms (`Survey`).
     pub(crate) fn recovery_query_deadline(&self) -> Time {
         let Some(state) = &self.recovery else { return NEVER };
-        // A joining replica knows no peer to ask until a leader contacts it.
+        // A joining replica knows no peer to send a recovery query to, until a leader contacts it.
         let knows_any = self.leader().is_some() || !self.configuration().voters.is_empty();
         if knows_any { state.retry_at } else { NEVER }
     }
@@ -142,7 +146,7 @@ impl Raft {
             self.tell_certain(output);
             self.campaign_if_preferred(now, output);
         } else if (self.is_term_recovered() || self.is_new_incarnation())
-            && let Some(matched) = self.caught_up_index()
+            && let Some(matched) = self.reached_recovery_index()
         {
             self.end_recovery(now, output);
             if let Some(leader) = self.leader() {
@@ -165,12 +169,12 @@ impl Raft {
             let state = self.recovery.as_mut().expect("seen above");
             state.skipped_voters.clone_from(&state.lost_term_voters);
             state.intact_term_voters.clear();
-            state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_ID + 1);
+            state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_RESPONSE_ID + 1);
             (state.catch_up_target, state.retry_at) = (None, now);
         }
     }
 
-    /// Whether a quorum has reported that its stored terms are intact, and every remaining peer voter is in `exceptions`.
+    /// Whether all other voters, apart from `exceptions`, have reported an intact stored term, and they form a quorum.
     fn has_voter_terms_except(&self, exceptions: &[NodeId]) -> bool {
         let Some(Recovery { intact_term_voters: intact, .. }) = &self.recovery else {
             return true;
@@ -183,10 +187,11 @@ impl Raft {
 
     /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
     fn restart_recovery_query(&mut self, now: Time) {
-        let Some(id_source) = self.id_source.as_ref().filter(|_| self.leader().is_some()) else {
+        let Some(id_source) = self.request_id_source.as_ref().filter(|_| self.leader().is_some())
+        else {
             return;
         };
-        if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_id) {
+        if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_request_id) {
             // Keep the voters that reported an empty disk: an initial voter that missed the first election needs them.
             let (initial_voters, blank_disk_voters) =
                 (take(&mut state.initial_voters), take(&mut state.blank_disk_voters));
@@ -197,7 +202,7 @@ impl Raft {
     }
 
     /// Resends a recovery query (`Survey`) that the reset of the connection to `peer` may have lost.
-    pub(crate) fn requery_after_reset(&mut self, peer: NodeId, output: &mut Output) {
+    pub(crate) fn retry_recovery_after_reset(&mut self, peer: NodeId, output: &mut Output) {
         if let Some(state) = &mut self.recovery {
             state.peers_queried_back.retain(|queried| *queried != peer);
         }
@@ -205,7 +210,7 @@ impl Raft {
     }
 
     /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
-    fn send_reciprocal_query(&mut self, peer: NodeId, output: &mut Output) {
+    fn query_reachable_peer(&mut self, peer: NodeId, output: &mut Output) {
         let is_pending = self.unheard().any(|voter| voter == peer);
         if let Some(state) =
             self.recovery.as_mut().filter(|it| !it.peers_queried_back.contains(&peer))
@@ -250,7 +255,7 @@ impl Raft {
         let standing = Standing { certain, blank, last: is_leader.then_some(last) };
         let body = MessageBody::SurveyResponse { request, standing };
         output.messages_after_durable.push(self.build_message(from, body));
-        self.send_reciprocal_query(from, output);
+        self.query_reachable_peer(from, output);
     }
 
     /// Records a response to this replica's recovery query. `term` is the sender's, already adopted if higher.
@@ -263,7 +268,7 @@ impl Raft {
         standing: Standing,
         output: &mut Output,
     ) {
-        if request == UNSOLICITED_ID {
+        if request == UNSOLICITED_RESPONSE_ID {
             // Ignore an unsolicited response, but resend the recovery query, which its sender may have missed.
             self.resend_recovery_query(from, output);
             return self.campaign_if_preferred(now, output);
@@ -274,7 +279,7 @@ impl Raft {
         let Some(state) = state else { return };
         state.record_response(from, standing);
         if let Some((last_term, index)) = standing.last.filter(|_| term == current)
-            && !state.needs_new_id
+            && !state.needs_new_request_id
         {
             state.catch_up_target =
                 Some(CatchUpTarget { leader_term: term, term: last_term, index });
@@ -286,7 +291,8 @@ impl Raft {
         let body = MessageBody::Survey { request: state.request_id };
         match state.possible_loss {
             Doubt::Entries => self.send_to_leader(to, body, output),
-            // Do not wait for the disk: the stored restart counter was lost too, so no write makes the ID unique.
+            // Send without first persisting the restart counter. It was lost too, so no write would make the request ID
+            // unique.
             Doubt::Votes | Doubt::Blank => self.send(to, body, output),
         }
     }
@@ -317,8 +323,8 @@ impl Raft {
             && (!members.is_voter(own_id) || self.config.has_bug(Bug::NamedReplicaIsCertain))
     }
 
-    /// Returns the index that the leader reported as its last, once the local log has that entry.
-    fn caught_up_index(&self) -> Option<Index> {
+    /// Returns the leader's index that recovery from data loss must reach, or `None` while the local log lacks it.
+    fn reached_recovery_index(&self) -> Option<Index> {
         let target = self.recovery.as_ref()?.catch_up_target?;
         let has_entry =
             target.index <= self.log.commit_index() || self.log.matches(target.index, target.term);
@@ -331,7 +337,7 @@ impl Raft {
         let (own_id, members) = (self.config.node, self.membership.current());
         let is_blank = |voter: NodeId| voter == own_id || state.blank_disk_voters.contains(&voter);
         let initial = &state.initial_voters;
-        // A sole initial voter has no peer to ask, but a non-zero term shows that the group already exists.
+        // A sole initial voter has no peer to ask whether the group is new, so it checks that its own term is still 0.
         let is_new_group = initial.contains(&own_id)
             && initial.iter().copied().all(is_blank)
             && (initial.len() > 1 || self.hard_state.term == Term(0));
@@ -357,7 +363,7 @@ impl Raft {
     pub fn tell_certain(&self, output: &mut Output) {
         for voter in self.membership.current().other_voters(self.config.node) {
             let standing = Standing { certain: true, blank: true, last: None };
-            let body = MessageBody::SurveyResponse { request: UNSOLICITED_ID, standing };
+            let body = MessageBody::SurveyResponse { request: UNSOLICITED_RESPONSE_ID, standing };
             output.messages_after_durable.push(self.build_message(voter, body));
         }
     }
@@ -388,4 +394,4 @@ impl Raft {
 }
 
 /// The request ID of the unsolicited `SurveyResponse` with which a new group's voter announces that it can vote.
-const UNSOLICITED_ID: u64 = 0;
+const UNSOLICITED_RESPONSE_ID: u64 = 0;

@@ -33,7 +33,7 @@ impl Raft {
         self.log.unloaded_range()
     }
 
-    /// Returns the approximate size of the entries between `index` and the first entry whose payload is on disk.
+    /// Returns the approximate size of the entries after `index`, up to the first whose payload is not loaded yet.
     pub fn bytes_loaded_after(&self, index: Index) -> usize {
         self.log.bytes_loaded_after(index)
     }
@@ -51,8 +51,8 @@ impl Raft {
 
     /// Reports the last entry of a snapshot that the leader offers. Call this before [`Self::wants_snapshot`].
     ///
-    /// Installing a snapshot writes the entries after it anew, which cannot be done with placeholders. But a log that has
-    /// the snapshot's last entry needs no snapshot: it commits that entry instead.
+    /// Installing a snapshot writes the entries after it anew, which cannot be done while their payloads are not
+    /// loaded. But a log that has the snapshot's last entry needs no snapshot: it commits that entry instead.
     pub fn snapshot_offered(&mut self, index: Index, term: Term, output: &mut Output) {
         if self.unloaded().is_some() && self.wants_snapshot(index) && self.log.matches(index, term)
         {

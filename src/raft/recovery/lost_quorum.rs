@@ -29,7 +29,7 @@ pub enum ForceError {
     /// A new voter is not a current member. Add new nodes afterwards, by an ordinary membership change.
     #[error("{0} is no member of the group")]
     NotAMember(NodeId),
-    /// The term would overflow.
+    /// No new term can be started, because the term number would overflow.
     #[error("no term is left")]
     NoTerm,
 }
@@ -63,7 +63,7 @@ impl Raft {
         if let Some(non_member) = configuration.voters.iter().find(is_outsider) {
             return Err(ForceError::NotAMember(*non_member));
         }
-        // Two more terms must fit: one for the forced configuration entry, and one for the election that follows.
+        // The term must not overflow in two increments: for the forced configuration entry, and for the next election.
         let next = self.hard_state.term.0.checked_add(2).ok_or(ForceError::NoTerm)?;
         let term = Term(next - 1);
         let entry = Entry {

@@ -35,12 +35,13 @@ use crate::types::{Bug, MessageBody, Output};
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
     pub(crate) fn init_request_ids(&mut self, now: Time) {
-        let Some(source) = self.id_source.as_mut().filter(|source| !source.is_initialized) else {
+        let Some(source) = self.request_id_source.as_mut().filter(|source| !source.is_initialized)
+        else {
             return;
         };
         source.is_initialized = true;
-        self.last_read_id = hash_words([source.state_hash, now.0]) >> u32::BITS << RUN_ID_SHIFT;
-        self.forwarding.set_first_id(self.last_read_id);
+        self.last_read_id = hash_words([source.id_seed, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        self.forwarding.set_first_request_id(self.last_read_id);
     }
 
     /// Sends a request to the leader. Rule: the request waits until no restart can reuse its ID. Otherwise a late
@@ -52,7 +53,7 @@ impl Raft {
         output: &mut Output,
     ) {
         assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
-        let gate = self.id_source.as_mut().and_then(|source| source.request_gate.take());
+        let gate = self.request_id_source.as_mut().and_then(|source| source.request_gate.take());
         let Some(mut gate) = gate else { return self.send(leader, body, output) };
         if self.hard_state == gate.initial_hard_state && !self.config.has_bug(Bug::LifeNotRecorded)
         {
@@ -64,15 +65,15 @@ impl Raft {
             return output.messages.push(request);
         }
         gate.held_requests.push(request);
-        // A self-addressed message signals that the hard state is durable. Send one per request, as some may be lost.
-        let sync_message = MessageBody::Survey { request: gate.sync_id };
+        // A message to itself tells this replica when its hard state is durable. Send one per request, as some may be lost.
+        let sync_message = MessageBody::Survey { request: gate.durability_marker_id };
         output.messages_after_durable.push(self.build_message(self.config.node, sync_message));
-        self.id_source.as_mut().expect("it was unrecorded").request_gate = Some(gate);
+        self.request_id_source.as_mut().expect("it was unrecorded").request_gate = Some(gate);
     }
 
     /// Sends the delayed requests once this replica's message to itself shows that the new hard state is durable.
     pub(crate) fn handle_hard_state_synced(&mut self, sync_id: u64, output: &mut Output) {
-        self.release_requests_if(|gate| gate.sync_id == sync_id, output);
+        self.release_requests_if(|gate| gate.durability_marker_id == sync_id, output);
     }
 
     /// Releases delayed requests once an entry of a new `term` is durable, as a restart can no longer reuse their IDs.
@@ -85,7 +86,7 @@ impl Raft {
         is_durable: impl Fn(&RequestGate) -> bool,
         output: &mut Output,
     ) {
-        let Some(id_source) = &mut self.id_source else { return };
+        let Some(id_source) = &mut self.request_id_source else { return };
         if let Some(gate) = id_source.request_gate.take_if(|gate| is_durable(gate)) {
             output.messages.extend(gate.held_requests);
         }

@@ -3,7 +3,7 @@
 use sunstar_base::{NodeId, Time};
 
 use crate::state::{
-    Follower, Forwarding, Liveness, Log, Membership, NonMemberContacts, RUN_ID_SHIFT, Raft,
+    Follower, Liveness, Log, Membership, NonMemberContacts, ProposalForwarding, RUN_ID_SHIFT, Raft,
     RequestIdSource, Role, VotePromise, Waiters,
 };
 use crate::types::{Configuration, Doubt, HardState, RaftConfig, Stored};
@@ -22,20 +22,20 @@ impl Raft {
     pub fn new(now: Time, config: RaftConfig, stored: Stored) -> Self {
         let (seed, doubt) = (config.seed, stored.doubt);
         let mut raft = Self::recover(now, config, stored, seed);
-        raft.id_source = Some(RequestIdSource::new(now, seed, raft.hard_state, &raft.log));
+        raft.request_id_source = Some(RequestIdSource::new(now, seed, raft.hard_state, &raft.log));
         raft.start(now, doubt)
     }
 
     /// Starts a replica as [`Raft::new`] does, for a host that has a source of randomness.
     ///
-    /// `run_seed` must be drawn at random for each start of each replica. It replaces `config.seed`, and keeps request
+    /// `life` must be drawn at random for each start of each replica. It replaces `config.seed`, and keeps request
     /// IDs distinct across restarts without a write, even after a lost disk.
     ///
     /// # Panics
     /// As [`Raft::new`].
-    pub fn with_life(now: Time, config: RaftConfig, stored: Stored, run_seed: u64) -> Self {
+    pub fn with_life(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Self {
         let doubt = stored.doubt;
-        Self::recover(now, config, stored, run_seed).start(now, doubt)
+        Self::recover(now, config, stored, life).start(now, doubt)
     }
 
     fn recover(now: Time, config: RaftConfig, stored: Stored, seed: u64) -> Self {
@@ -53,7 +53,7 @@ impl Raft {
             // The entries were persisted but their term's hard state was not, so no vote was sent in that term.
             hard_state = HardState { term: log.last_term(), vote: None };
         }
-        let vote_promise = VotePromise::at_start(now, config.lease, config.election_timeout);
+        let vote_promise = VotePromise::after_restart(now, config.lease, config.election_timeout);
         let mut raft = Self {
             role: Role::Follower(Follower::new(now)),
             config,
@@ -65,18 +65,18 @@ impl Raft {
             vote_promise,
             non_member_contacts: NonMemberContacts::default(),
             recovery: None,
-            id_source: None,
+            request_id_source: None,
             last_read_id: 0,
             fast_quorum_timeout: None,
             waiters: Waiters::default(),
-            forwarding: Forwarding::new(0, hard_state.term),
+            forwarding: ProposalForwarding::new(0, hard_state.term),
             campaign_barred: false,
             state_machine_index: None,
         };
         raft.start_election_timer(now);
         // The first request ID has its top bit clear, so that incrementing it never overflows.
         raft.last_read_id = u64::from(raft.random.u32(..)) << RUN_ID_SHIFT;
-        raft.forwarding.set_first_id(raft.last_read_id);
+        raft.forwarding.set_first_request_id(raft.last_read_id);
         raft
     }
 

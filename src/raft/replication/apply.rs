@@ -40,7 +40,7 @@ impl Raft {
     /// # Panics
     /// If `index` was never output for applying.
     pub(crate) fn handle_applied(&mut self, index: Index, output: &mut Output) {
-        if self.log.applied_to(index) {
+        if self.log.advance_applied(index) {
             self.log.emit_committed(self.config.apply_bytes_max, output);
             self.resolve_waiters(output);
         }

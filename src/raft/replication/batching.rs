@@ -40,7 +40,7 @@ impl LeaderSender<'_> {
 
 /// Returns the last message to `node` among the latest few. A proposal adds only one message per follower.
 fn last_message_to(node: NodeId, output: &mut Output) -> Option<&mut Message> {
-    output.messages.iter_mut().rev().take(SEARCH_DEPTH).find(|message| message.to == node)
+    output.messages.iter_mut().rev().take(MESSAGES_SEARCHED_MAX).find(|message| message.to == node)
 }
 
 /// Returns the entries of `message`, if it is a non-empty append of `term` that ends at `index`.
@@ -54,5 +54,5 @@ fn entries_up_to(message: &mut Message, term: Term, index: Index) -> Option<&mut
     }
 }
 
-/// How many output messages are searched for an append to extend: more than most groups have members.
-const SEARCH_DEPTH: usize = 8;
+/// How many of the latest outgoing messages are searched for an append to batch into. Exceeds most groups' size.
+const MESSAGES_SEARCHED_MAX: usize = 8;

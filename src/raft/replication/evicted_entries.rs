@@ -81,9 +81,9 @@ impl LeaderSender<'_> {
         let previous = peer.next_index.previous();
         let snapshot = self.log.snapshot();
         if previous == snapshot.index {
-            peer.disk_fetch.last_read = Some((previous, snapshot.term));
+            peer.disk_fetch.last_read_entry = Some((previous, snapshot.term));
         }
-        let has_term = self.known_term(peer, previous).is_some();
+        let has_term = self.term_if_loaded(peer, previous).is_some();
         let from = if has_term { peer.next_index } else { previous };
         if !self.log.is_only_on_disk(from) && !self.log.is_unloaded(from) {
             return Self::request_snapshot(peer, now, output);
@@ -94,7 +94,7 @@ impl LeaderSender<'_> {
     }
 
     /// The term of the entry at `index`, if it is in memory or was read for this follower.
-    pub(crate) fn known_term(&self, peer: &Progress, index: Index) -> Option<Term> {
+    pub(crate) fn term_if_loaded(&self, peer: &Progress, index: Index) -> Option<Term> {
         self.log.term_at(index).or_else(|| peer.disk_fetch.term_at(index))
     }
 
@@ -110,17 +110,17 @@ impl LeaderSender<'_> {
         let mut sent = false;
         let at = |index: Index| read.iter().find(|entry| entry.index == index);
         if let Some(before) = at(peer.next_index.previous()) {
-            peer.disk_fetch.last_read = Some((before.index, before.term));
+            peer.disk_fetch.last_read_entry = Some((before.index, before.term));
         }
         while peer.may_send(self.config) {
             let previous_index = peer.next_index.previous();
-            let Some(previous_term) = self.known_term(peer, previous_index) else { break };
+            let Some(previous_term) = self.term_if_loaded(peer, previous_index) else { break };
             let rest = read.partition_point(|entry| entry.index < peer.next_index);
             let entries = self.entries_that_fit(&read[rest..]);
             let Some(last) = entries.last().filter(|_| entries[0].index == peer.next_index) else {
                 break;
             };
-            peer.disk_fetch.last_read = Some((last.index, last.term));
+            peer.disk_fetch.last_read_entry = Some((last.index, last.term));
             peer.append_sent(now, last.index, entries.iter().map(Entry::cost).sum());
             let append = self.build_append(previous_index, previous_term, entries.to_vec());
             output.messages.push(self.build_message(peer.node, append));

@@ -17,7 +17,7 @@ impl Raft {
         entries: Vec<Entry>,
         output: &mut Output,
     ) {
-        if !self.is_well_formed(previous, &entries) {
+        if !self.are_entries_well_formed(previous, &entries) {
             return;
         }
         if !self.accept_leader(now, from, output) {
@@ -48,7 +48,7 @@ impl Raft {
         }
         assert!(self.log.matches(proven_index, proven_term), "logs differ at {proven_index}");
         let follower = self.follower_state();
-        follower.verified_index = follower.verified_index.max(proven_index);
+        follower.leader_match_index = follower.leader_match_index.max(proven_index);
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
@@ -80,7 +80,7 @@ impl Raft {
         follower.heartbeat_commit = follower.heartbeat_commit.max(commit_index);
         // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
         // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
-        let is_proven = commit_index <= follower.verified_index
+        let is_proven = commit_index <= follower.leader_match_index
             || self.log.last_term() == self.hard_state.term
             || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         if is_proven && commit_index <= self.log.last_index() && !self.may_have_lost_data() {
@@ -98,7 +98,7 @@ impl Raft {
 
     /// Accepts `from` as this term's leader and resets the election timer. Returns false if the term has another leader.
     fn accept_leader(&mut self, now: Time, from: NodeId, output: &mut Output) -> bool {
-        let election_at = now + self.election_timeout_after(Some(from));
+        let election_at = now + self.follower_election_timeout(Some(from));
         let run_id = self.liveness.run_id(from);
         self.waiters.extend_deadline(now + self.proposal_timeout());
         match &mut self.role {
@@ -176,7 +176,7 @@ impl Raft {
         let hint_index = rejected_index.min(self.log.last_index());
         let hint_index = self.log.last_possible_match(hint_index, term);
         let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
-        // The hint's term must not exceed `term`. Otherwise the leader's probes would be rejected for ever.
+        // The entry suggested to the leader must not have a term above `term`, or its probes would be rejected for ever.
         let at_base = hint_index == self.log.base_index();
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.may_have_lost_data();
@@ -189,7 +189,7 @@ impl Raft {
 
     /// Whether a correct leader of this term could have sent `entries`. Malformed input must not reach the log's
     /// assertions.
-    fn is_well_formed(&self, previous: EntryId, entries: &[Entry]) -> bool {
+    fn are_entries_well_formed(&self, previous: EntryId, entries: &[Entry]) -> bool {
         let EntryId { mut index, mut term } = previous;
         let mut timestamp = None;
         for entry in entries {

@@ -40,7 +40,7 @@ impl Raft {
         if self.config.counts_everywhere { self.log.last_index() } else { self.log.commit_index() }
     }
 
-    /// Sends an acknowledgement to all other members except `leader`, if `counts_everywhere` is set.
+    /// With `counts_everywhere`, acknowledges entries to all peers but `leader`, so that they compute the commit index.
     pub(crate) fn broadcast_ack(&self, leader: NodeId, match_index: Index, output: &mut Output) {
         if !self.config.counts_everywhere {
             return;
@@ -49,7 +49,8 @@ impl Raft {
         for other in others.filter(|&other| other != leader) {
             let message = self.build_message(other, self.append_response(match_index));
             if leader == self.config.node {
-                // The leader broadcasts only after its own write is durable, so the message need not wait.
+                // A leader broadcasts its acknowledgement only after its own write is durable, so it need not wait for
+                // the disk.
                 output.messages.push(message);
             } else {
                 output.messages_after_durable.push(message);

@@ -16,7 +16,7 @@
 //!   an earlier term is rejected.
 //! - *Members only.* A request from a non-member is rejected.
 //!
-//! The leader tracks `DEDUP_WINDOW` requests for each of `SENDER_RUNS_MAX` processes. A duplicate that arrives
+//! The leader tracks `DEDUP_WINDOW` requests for each of `TRACKED_SENDERS_MAX` processes. A duplicate that arrives
 //! after its sender's record was evicted could be accepted again, but no transport delays a message for so long.
 
 use sunstar_base::checksum::crc32c;
@@ -95,8 +95,8 @@ impl Raft {
         if let (Role::Follower(_), Some(leader)) = (&self.role, self.leader()) {
             let deadline = now + self.proposal_timeout();
             let (kind, payload) = entry;
-            let checked =
-                self.id_source.is_some() && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
+            let checked = self.request_id_source.is_some()
+                && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
             // Only commands get a checksum, because the leader rewrites the payload of a membership change.
             let checksum = (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
             self.init_request_ids(now);

@@ -22,7 +22,7 @@ pub(crate) struct HeartbeatAck {
 pub(crate) struct AppendAck {
     pub(crate) match_index: Index,
     pub(crate) quorum_excluded: bool,
-    pub(crate) apply_lags: bool,
+    pub(crate) is_config_unapplied: bool,
 }
 
 pub(crate) struct AppendRejection {
@@ -143,7 +143,7 @@ impl Raft {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(peer) = leader.peer_mut(follower) {
-            peer.awaited_commit = peer.awaited_commit.max(index);
+            peer.awaited_commit_index = peer.awaited_commit_index.max(index);
             sender.send_awaited_commit(peer, output);
         }
     }
@@ -152,7 +152,7 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendAck { match_index, quorum_excluded, apply_lags }: AppendAck,
+        AppendAck { match_index, quorum_excluded, is_config_unapplied }: AppendAck,
         output: &mut Output,
     ) {
         let counts = !quorum_excluded || self.config.has_bug(Bug::ProvisionalAcksCount);
@@ -166,8 +166,8 @@ impl Raft {
             return;
         }
         peer.record_response(now, !counts);
-        let advanced = counts && peer.count_ack(match_index);
-        if counts && !apply_lags {
+        let advanced = counts && peer.count_ack_for_quorum(match_index);
+        if counts && !is_config_unapplied {
             peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
         peer.acknowledge(now, match_index, sender.log.min_previous_index());
@@ -177,7 +177,7 @@ impl Raft {
             self.advance_transfer(from, output);
         }
         self.promote_if_caught_up(now, output);
-        // A follower that was being probed when the entry committed has not been sent the commit index yet.
+        // Send the commit index that the follower awaits. It was not sent at commit if the follower was being probed.
         if let Some((leader, sender)) = self.as_leader()
             && let Some(peer) = leader.peer_mut(from)
         {
@@ -221,12 +221,12 @@ impl Raft {
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let current_round = leader.reads.latest_round();
-        let begun_at = leader.reads.begun_at(round);
+        let begun_at = leader.reads.round_start_time(round);
         let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
         let round = if any { current_round } else { round };
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.record_response(now, quorum_excluded);
-        peer.reported_commit = commit_index;
+        peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
             let sample = ClockSample { received_at: now, voter_time: clock };
             peer.clock_drift.check_sample(sample, begun_at, lease, sender.config.election_timeout)
@@ -241,7 +241,7 @@ impl Raft {
         if !quorum_excluded && round <= current_round && round > peer.acked_read_round {
             peer.acked_read_round = round;
             if within_drift && lease_duration >= sender.config.election_timeout {
-                peer.lease_round = round;
+                peer.acked_lease_round = round;
             }
             self.confirm_reads(output);
             if self.config.has_bug(Bug::LeaseFromReceipt) {
@@ -265,7 +265,7 @@ impl Raft {
         for peer in &mut leader.peers {
             if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
                 sender.send_heartbeat(peer, now, round, output);
-                // Recheck that the target has caught up, because a configuration entry may have followed the first
+                // Recheck that the transfer's target is caught up: a configuration entry may have followed the first
                 // `TimeoutNow`.
                 let has_everything = peer.is_caught_up(sender.log.last_index());
                 let resends = !sender.config.has_bug(Bug::LostTransferHangs);
@@ -279,7 +279,7 @@ impl Raft {
     /// Probes a follower again after its connection was reset, and drops the reads that it forwarded.
     pub(crate) fn reset_progress(&mut self, now: Time, node: NodeId, output: &mut Output) {
         if let Role::Leader(leader) = &mut self.role {
-            leader.reads.drop_forwarded_by(node);
+            leader.reads.drop_reads_from(node);
             if leader.peer(node).is_none() {
                 return;
             }

@@ -32,7 +32,7 @@ impl LeaderSender<'_> {
         let bytes = self.log.read_entries(peer.next_index, bytes_max, entries_max, &mut entries);
         let last_index = previous_index.plus(entries.len() as u64);
         peer.append_sent(now, last_index, bytes);
-        peer.commit_sent(self.log.commit_index().min(last_index));
+        peer.record_sent_commit(self.log.commit_index().min(last_index));
         let append = self.build_append(previous_index, previous_term, entries);
         output.messages.push(self.build_message(peer.node, append));
     }
@@ -41,7 +41,7 @@ impl LeaderSender<'_> {
     pub(crate) fn send_awaited_commit(&self, peer: &mut Progress, output: &mut Output) {
         let index = self.log.commit_index().min(peer.next_index.previous());
         if peer.awaits_commit(index) && index >= self.log.base_index() {
-            peer.commit_sent(index);
+            peer.record_sent_commit(index);
             self.announce_commit(peer, output);
         }
     }
@@ -62,7 +62,7 @@ impl LeaderSender<'_> {
     /// Sends the commit index in an empty append.
     pub(crate) fn announce_commit(&self, peer: &Progress, output: &mut Output) {
         let previous_index = peer.next_index.previous();
-        let append = match self.known_term(peer, previous_index) {
+        let append = match self.term_if_loaded(peer, previous_index) {
             Some(term) => self.empty_append(peer.node, EntryId { index: previous_index, term }),
             None => self.empty_append_at_base(peer.node),
         };
@@ -97,7 +97,7 @@ impl LeaderSender<'_> {
         let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(commit_limit);
         if !peer.quorum_excluded {
-            peer.commit_sent(commit_index);
+            peer.record_sent_commit(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };
         output.messages.push(self.build_message(peer.node, body));
@@ -114,8 +114,8 @@ impl LeaderSender<'_> {
         MessageBody::Append { previous_index, previous_term, commit_index, entries }
     }
 
-    /// Asserts what the follower's `is_well_formed` checks, for the first and last entry only. The entries between
-    /// were checked when they entered the log.
+    /// Asserts that an outgoing append's first and last entries would pass the follower's validation. The entries
+    /// between were checked when they entered the log.
     fn assert_well_formed(&self, EntryId { index, term }: EntryId, entries: &[Entry]) {
         assert!(term <= self.term, "an append after term {term} in {}", self.term);
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };

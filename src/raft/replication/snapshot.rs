@@ -29,7 +29,7 @@ impl Raft {
         if peer.is_none_or(|peer| peer.match_index < snapshot.index) {
             return snapshot.clone();
         }
-        self.log.base_as_snapshot(self.membership.at_index(self.log.base_index()).clone())
+        self.log.snapshot_meta_at_base(self.membership.at_index(self.log.base_index()).clone())
     }
 
     /// Discards the entries before `keep_from`, after the host has taken a snapshot.
@@ -53,7 +53,7 @@ impl Raft {
         // Rule: an installed snapshot is beyond the commit index. An older one would undo applied entries.
         assert!(self.wants_snapshot(index), "{:?} with {index}", self.role());
         if snapshot.term > self.hard_state.term {
-            // This replica has not seen the snapshot's term yet, or lost that term in a crash.
+            // Adopt the snapshot's term, which this replica has either not seen yet or lost in a crash.
             self.adopt_term(now, snapshot.term, None, output);
         }
         self.resolve_waiters_by_snapshot(&snapshot, output);
@@ -68,7 +68,7 @@ impl Raft {
         self.log.entries_after(index).for_each(|entry| self.membership.append(entry));
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
-        // Pending writes are obsolete. The retained entries are output again, so that the host can start a new log.
+        // The snapshot supersedes pending log writes. Output the entries after it again, so the host can start a new log.
         output.entries.clear();
         output.entries.extend(self.log.entries_after(index).cloned());
         // The snapshot already includes the entries that were waiting to be applied.

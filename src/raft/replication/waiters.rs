@@ -30,7 +30,7 @@ impl Raft {
         Micros(self.config.election_timeout.0.saturating_mul(PROPOSAL_TIMEOUT_FACTOR))
     }
 
-    /// Waits for the local log to decide a proposal that a leader has appended at `(term, index)`.
+    /// Registers a proposal that a leader appended at `(term, index)`, to report later whether it has committed.
     pub(crate) fn add_waiter(
         &mut self,
         now: Time,
@@ -92,7 +92,7 @@ impl Raft {
 
     /// Resolves timed-out proposals as `Unknown`.
     pub(crate) fn expire_waiters(&mut self, now: Time, output: &mut Output) {
-        if self.forwarding.expire(now, output) {
+        if self.forwarding.expire_requests(now, output) {
             self.suspect_leader(now, output);
         }
         if self.waiters_deadline() <= now {

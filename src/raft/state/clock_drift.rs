@@ -21,7 +21,7 @@ use sunstar_base::{Micros, Time};
 use crate::types::Lease;
 
 /// Clock drift is measured over at least the election timeout divided by this, as shorter periods are imprecise.
-const MEASUREMENT_MIN_DIVISOR: u64 = 10;
+const MIN_PERIOD_TIMEOUT_DIVISOR: u64 = 10;
 /// A drift measurement spans at most this many election timeouts. A longer average could hide a change of rate.
 const BASELINE_AGE_TIMEOUTS_MAX: u64 = 2;
 
@@ -59,7 +59,7 @@ impl DriftCheck {
         let has_restarted = sample.voter_time < baseline.voter_time;
         let own_elapsed =
             begun_at.map_or(Micros(0), |begun_at| begun_at.since(baseline.received_at));
-        let long_enough = own_elapsed.0 >= election_timeout.0 / MEASUREMENT_MIN_DIVISOR;
+        let long_enough = own_elapsed.0 >= election_timeout.0 / MIN_PERIOD_TIMEOUT_DIVISOR;
         let voter_elapsed = sample.voter_time.since(baseline.voter_time);
         let passes = long_enough
             && !is_old
@@ -83,7 +83,7 @@ mod tests {
         Time(0) + Micros::from_millis(millis)
     }
 
-    /// Compares a sample with a baseline that arrived at 1000 ms, when the voter's clock showed 5000 ms.
+    /// Runs the clock drift check on a second sample. The first arrived at 1000 ms, with the voter's clock at 5000 ms.
     fn check_second_sample(received_ms: u64, start_ms: Option<u64>, clock: u64) -> bool {
         let mut drift = DriftCheck::default();
         let baseline = ClockSample { received_at: at_millis(1_000), voter_time: at_millis(5_000) };

@@ -14,7 +14,7 @@ pub(crate) struct Recovery {
     pub(crate) request_id: u64,
     /// Whether `request_id` may have been used before the restart, and must be replaced once a leader is known. Until
     /// then, only bootstrapping a new group can end the recovery.
-    pub(crate) needs_new_id: bool,
+    pub(crate) needs_new_request_id: bool,
     /// The voters of the group's initial configuration; empty if the replica did not start from that configuration.
     pub(crate) initial_voters: Vec<NodeId>,
     /// The voters that responded that their stored term is intact.
@@ -23,7 +23,7 @@ pub(crate) struct Recovery {
     pub(crate) blank_disk_voters: Vec<NodeId>,
     /// The voters that responded that they may have lost their own term.
     pub(crate) lost_term_voters: Vec<NodeId>,
-    /// The voters that reported a lost term before the current request was sent. Recovery does not wait for them.
+    /// The voters that recovery does not wait for, as they reported losing their own term before the current query.
     pub(crate) skipped_voters: Vec<NodeId>,
     /// The leader's entry that the local log must reach. Valid only during that leader's term.
     pub(crate) catch_up_target: Option<CatchUpTarget>,
@@ -50,7 +50,7 @@ impl Recovery {
             possible_loss,
             request_id,
             is_loss_unreported: false,
-            needs_new_id: false,
+            needs_new_request_id: false,
             initial_voters: Vec::new(),
             intact_term_voters: Vec::new(),
             blank_disk_voters: Vec::new(),

@@ -9,14 +9,14 @@ use crate::types::{Outcome, Output};
 
 /// A replica's state as both sender and receiver of forwarded proposals. It survives role changes.
 #[derive(Debug)]
-pub(crate) struct Forwarding {
+pub(crate) struct ProposalForwarding {
     /// The ID of the last request sent. Its upper bits change with every restart.
     last_request_id: u64,
     /// The unanswered requests, in order of ID and deadline.
     pub(crate) pending: VecDeque<PendingProposal>,
-    /// The term in which this process started. Requests up to this term may have been accepted before the restart.
+    /// The term at startup. Proposals forwarded in this term or earlier may have been accepted before the restart.
     pub(crate) startup_term: Term,
-    /// The IDs of received requests for each sending process, the most recently active last.
+    /// The IDs of forwarded proposals received from each process, to detect duplicates. The latest sender is last.
     seen_requests: VecDeque<SeenRequests>,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct PendingProposal {
 #[derive(Debug)]
 struct SeenRequests {
     sender: NodeId,
-    run_id: u64,
-    window: DedupWindow,
+    sender_process_id: u64,
+    dedup_window: DedupWindow,
 }
 
 /// A sliding bitmap of the most recent request IDs received.
@@ -44,15 +44,15 @@ struct DedupWindow {
     seen_bits: u128,
 }
 
-impl Forwarding {
-    /// Creates the state. `first_request` must be below 2⁶³, and differ at every restart of this node.
+impl ProposalForwarding {
+    /// Creates empty forwarding state. The request ID `first_request` must be below 2⁶³, and differ at every restart.
     pub(crate) fn new(first_request: u64, startup_term: Term) -> Self {
         let (pending, seen_requests) = (VecDeque::new(), VecDeque::new());
         Self { last_request_id: first_request, pending, startup_term, seen_requests }
     }
 
-    /// Sets where request IDs begin. Call this before any request is sent.
-    pub(crate) fn set_first_id(&mut self, first_request: u64) {
+    /// Sets the starting request ID for forwarded proposals. Call this before any proposal is forwarded.
+    pub(crate) fn set_first_request_id(&mut self, first_request: u64) {
         assert!(self.pending.is_empty(), "renumbers requests that are in flight");
         self.last_request_id = first_request;
     }
@@ -63,7 +63,7 @@ impl Forwarding {
     }
 
     /// Resolves timed-out requests as `Unknown`. Returns whether there were any.
-    pub(crate) fn expire(&mut self, now: Time, output: &mut Output) -> bool {
+    pub(crate) fn expire_requests(&mut self, now: Time, output: &mut Output) -> bool {
         let before = self.pending.len();
         while let Some(pending) = self.pending.pop_front_if(|pending| pending.deadline <= now) {
             pending.waiter.report(Outcome::Unknown, output);
@@ -72,7 +72,7 @@ impl Forwarding {
     }
 
     /// Resolves all requests to `leader` as `Unknown`, after its connection was reset.
-    pub(crate) fn reset(&mut self, leader: NodeId, output: &mut Output) {
+    pub(crate) fn abandon_requests_to(&mut self, leader: NodeId, output: &mut Output) {
         self.pending.retain(|pending| {
             let lost = pending.leader == leader;
             if lost {
@@ -98,18 +98,20 @@ impl Forwarding {
 
     /// Records a received request. Returns whether it is definitely not a duplicate.
     pub(crate) fn record_if_new(&mut self, sender: NodeId, request: u64) -> bool {
-        let run_id = request >> RUN_ID_SHIFT;
-        let is_sender = |seen: &SeenRequests| (seen.sender, seen.run_id) == (sender, run_id);
+        let sender_process_id = request >> RUN_ID_SHIFT;
+        let is_sender = |seen: &SeenRequests| {
+            (seen.sender, seen.sender_process_id) == (sender, sender_process_id)
+        };
         let Some(at) = self.seen_requests.iter().rposition(is_sender) else {
-            if self.seen_requests.len() == SENDER_RUNS_MAX {
+            if self.seen_requests.len() == TRACKED_SENDERS_MAX {
                 self.seen_requests.pop_front();
             }
-            let window = DedupWindow { newest_id: request, seen_bits: 1 };
-            self.seen_requests.push_back(SeenRequests { sender, run_id, window });
+            let dedup_window = DedupWindow { newest_id: request, seen_bits: 1 };
+            self.seen_requests.push_back(SeenRequests { sender, sender_process_id, dedup_window });
             return true;
         };
         let mut seen = self.seen_requests.remove(at).expect("found just now");
-        let new = seen.window.record_if_new(request);
+        let new = seen.dedup_window.record_if_new(request);
         self.seen_requests.push_back(seen);
         new
     }
@@ -136,7 +138,7 @@ impl DedupWindow {
 const DEDUP_WINDOW: u32 = u128::BITS;
 
 /// How many sending processes are tracked to detect duplicate proposals.
-const SENDER_RUNS_MAX: usize = 64;
+const TRACKED_SENDERS_MAX: usize = 64;
 
 /// The position of a request ID's upper bits, which identify the sending process and change at each restart.
 pub(crate) const RUN_ID_SHIFT: u32 = 31;

@@ -31,7 +31,7 @@ pub(crate) struct Log {
     /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.
     base: EntryMeta,
     /// The first index that the host can read back from disk; `None` if it reads nothing back. Set by `evict`.
-    first_on_disk: Option<Index>,
+    first_index_on_disk: Option<Index>,
     /// The consecutive entries after `base`. Their terms never decrease.
     entries: VecDeque<SizedEntry>,
     /// The newest snapshot, which is sent to a follower whose next entry has been compacted.
@@ -42,8 +42,8 @@ pub(crate) struct Log {
     applying_index: Index,
     /// The highest index that the host has reported as applied. Never decreases; `applied_index <= applying_index`.
     applied_index: Index,
-    /// The first and last entry whose payloads are still on disk after a restart. Both are after `applying_index`.
-    /// Their running byte total counts the real payloads, not the placeholders.
+    /// The first and last entry whose payloads are still on disk after a restart. Both are after `applying_index`. The
+    /// log's byte totals already include these payloads.
     unloaded_range: Option<(Index, Index)>,
 }
 
@@ -54,7 +54,7 @@ struct SizedEntry {
     cumulative_bytes: u64,
 }
 
-/// An entry's metadata, which remains available for the last discarded entry.
+/// A log entry's index, term, timestamp and running byte total. The log keeps these for its last discarded entry.
 #[derive(Clone, Copy, Debug)]
 struct EntryMeta {
     index: Index,
@@ -86,7 +86,7 @@ impl Log {
     pub(crate) fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Self {
         let mut log = Self {
             base: EntryMeta::from_snapshot(&snapshot, 0),
-            first_on_disk: None,
+            first_index_on_disk: None,
             entries: VecDeque::with_capacity(entries.len()),
             commit_index: snapshot.index,
             applying_index: snapshot.index,
@@ -110,7 +110,7 @@ impl Log {
     }
 
     /// Returns the position before the first entry in memory, as snapshot metadata.
-    pub(crate) fn base_as_snapshot(&self, configuration: Configuration) -> SnapshotMeta {
+    pub(crate) fn snapshot_meta_at_base(&self, configuration: Configuration) -> SnapshotMeta {
         let EntryMeta { index, term, timestamp, .. } = self.base;
         SnapshotMeta { index, term, timestamp, configuration }
     }
@@ -120,20 +120,21 @@ impl Log {
     }
 
     pub(crate) fn last_index(&self) -> Index {
-        self.last_meta().index
+        self.last_entry_meta().index
     }
 
     /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
     pub(crate) fn min_previous_index(&self) -> Index {
         let snapshot = self.snapshot.index;
-        let stored =
-            self.first_on_disk.map(|from| if from == snapshot.next() { snapshot } else { from });
+        let stored = self
+            .first_index_on_disk
+            .map(|from| if from == snapshot.next() { snapshot } else { from });
         stored.map_or(self.base.index, |first| first.min(self.base.index))
     }
 
     /// Whether the entry at `index` has been evicted from memory but can be read from disk.
     pub(crate) fn is_only_on_disk(&self, index: Index) -> bool {
-        index <= self.base.index && self.first_on_disk.is_some_and(|from| from <= index)
+        index <= self.base.index && self.first_index_on_disk.is_some_and(|from| from <= index)
     }
 
     /// Returns the approximate size in bytes of the entries in memory.
@@ -165,7 +166,7 @@ impl Log {
         self.unloaded_range.is_some_and(|(first, last)| first <= index && index <= last)
     }
 
-    /// Replaces the first placeholder with `entry`, if their index and term match.
+    /// Fills in the first payload that is not loaded from disk yet, if `entry` has the matching index and term.
     pub(crate) fn load_payload(&mut self, entry: Entry) {
         let Some((first, last)) = self.unloaded_range else { return };
         if entry.index == first && self.matches(first, entry.term) {
@@ -177,7 +178,7 @@ impl Log {
         }
     }
 
-    /// Returns the size of the entries between `index` and the first entry whose payload is still on disk.
+    /// Returns the size of the entries after `index`, up to the first whose payload is not loaded from disk yet.
     pub(crate) fn bytes_loaded_after(&self, index: Index) -> usize {
         let upto = self.last_loaded_index(self.base.index, self.last_index());
         self.bytes_between(index.clamp(self.base.index, upto), upto)
@@ -210,15 +211,15 @@ impl Log {
 
     /// Returns the index range of the entries in memory.
     pub(crate) fn index_range(&self) -> LogRange {
-        LogRange { base: self.base_index(), last: self.last_index() }
+        LogRange { base_index: self.base_index(), last_index: self.last_index() }
     }
 
     pub(crate) fn last_term(&self) -> Term {
-        self.last_meta().term
+        self.last_entry_meta().term
     }
 
     pub(crate) fn last_timestamp(&self) -> WallTime {
-        self.last_meta().timestamp
+        self.last_entry_meta().timestamp
     }
 
     /// Returns the timestamp for a new entry: `wall`, or just after the last entry's timestamp if that is later.
@@ -297,7 +298,7 @@ impl Log {
     /// # Panics
     /// If the entry would leave a gap or lower the term.
     pub(crate) fn append(&mut self, entry: Entry) {
-        let last = self.last_meta();
+        let last = self.last_entry_meta();
         assert_eq!(entry.index, last.index.next(), "a gap in the log");
         assert!(entry.term >= last.term, "term {} after {}", entry.term, last.term);
         let cumulative_bytes = last.cumulative_bytes + entry.payload.len() as u64;
@@ -354,7 +355,7 @@ impl Log {
     ///
     /// # Panics
     /// If `index` was never output for applying.
-    pub(crate) fn applied_to(&mut self, index: Index) -> bool {
+    pub(crate) fn advance_applied(&mut self, index: Index) -> bool {
         let applying = self.applying_index;
         assert!(index <= applying, "applied {index}, but handed out only up to {applying}");
         if index <= self.applied_index {
@@ -385,13 +386,13 @@ impl Log {
     pub(crate) fn evict(&mut self, keep_from: Index, stored_from: Index) {
         let applied = self.applied_index;
         assert!(keep_from <= applied.next(), "forgets up to {keep_from}, applied {applied}");
-        self.first_on_disk = Some(stored_from);
+        self.first_index_on_disk = Some(stored_from);
         self.discard_before(keep_from);
     }
 
     /// Records that the disk no longer has the entries before `index`.
     pub(crate) fn mark_deleted_before(&mut self, index: Index) {
-        self.first_on_disk = self.first_on_disk.map(|from| from.max(index));
+        self.first_index_on_disk = self.first_index_on_disk.map(|from| from.max(index));
     }
 
     fn discard_before(&mut self, index: Index) {
@@ -428,14 +429,14 @@ impl Log {
             self.entries.clear();
         }
         self.base = EntryMeta::from_snapshot(&snapshot, payload_sum);
-        self.first_on_disk = None;
+        self.first_index_on_disk = None;
         self.commit_index = snapshot.index;
         self.applying_index = snapshot.index;
         self.applied_index = snapshot.index;
         self.snapshot = snapshot;
     }
 
-    /// Asserts that the cursors are in order and the entries are consecutive.
+    /// Asserts that the snapshot, applied, commit and last indexes are in order, and the entries are consecutive.
     pub(crate) fn check_invariants(&self) {
         let (base, snapshot) = (self.base.index, self.snapshot.index);
         let (commit, last) = (self.commit_index, self.last_index());
@@ -467,7 +468,7 @@ impl Log {
         at_least: Index,
         upto: Index,
     ) -> Index {
-        // Usually the whole range fits, which avoids the search.
+        // Fast path: usually all entries up to `upto` fit in `bytes_max`, so no binary search is needed.
         if upto <= at_least || self.bytes_between(after, upto) <= bytes_max {
             return upto;
         }
@@ -500,7 +501,7 @@ impl Log {
         self.entries.range(offset_of(after)..offset_of(upto)).map(|sized| &sized.entry)
     }
 
-    fn last_meta(&self) -> EntryMeta {
+    fn last_entry_meta(&self) -> EntryMeta {
         self.entries.back().map_or(self.base, EntryMeta::from)
     }
 

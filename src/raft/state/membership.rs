@@ -24,14 +24,14 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Starts the history with a snapshot's configuration.
+    /// Creates the history of configurations, starting with a snapshot's `configuration` at log index `index`.
     pub(crate) fn new(index: Index, configuration: Configuration) -> Self {
         Self { history: vec![(index, configuration)], current_index: index }
     }
 
     /// Returns the latest configuration, committed or not.
     pub(crate) fn current(&self) -> &Configuration {
-        &self.last().1
+        &self.latest_with_index().1
     }
 
     pub(crate) const fn current_index(&self) -> Index {
@@ -72,7 +72,7 @@ impl Membership {
     pub(crate) fn truncate_from(&mut self, index: Index) {
         while self.history.len() > 1 && self.current_index >= index {
             self.history.pop();
-            self.current_index = self.last().0;
+            self.current_index = self.latest_with_index().0;
         }
     }
 
@@ -82,7 +82,7 @@ impl Membership {
         self.history.drain(..later.saturating_sub(1));
     }
 
-    fn last(&self) -> &(Index, Configuration) {
+    fn latest_with_index(&self) -> &(Index, Configuration) {
         self.history.last().expect("the first one stays")
     }
 }

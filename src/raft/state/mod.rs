@@ -17,7 +17,7 @@ mod waiters;
 
 pub(crate) use clock_drift::{ClockSample, DriftCheck};
 pub(crate) use data_loss::{CatchUpTarget, Recovery};
-pub(crate) use forwarding::{Forwarding, RUN_ID_SHIFT};
+pub(crate) use forwarding::{ProposalForwarding, RUN_ID_SHIFT};
 pub(crate) use liveness::Liveness;
 pub(crate) use log::{EntryId, Log, persist_entry};
 pub(crate) use membership::Membership;
@@ -25,12 +25,13 @@ pub(crate) use non_members::NonMemberContacts;
 pub(crate) use progress::{HeartbeatAction, LogRange, Progress};
 pub(crate) use quorum::VoteResult;
 pub(crate) use reads::{
-    ForwardedReads, LeaderLease, PendingRead, ReadOrigin, ReadRounds, ReadTargets, VotePromise,
+    ForwardedReads, LeaderLease, PendingRead, ReadHeartbeatTargets, ReadOrigin, ReadRounds,
+    VotePromise,
 };
 pub use replica::Raft;
 pub(crate) use replica::{LeaderSender, NEVER};
 pub(crate) use request_ids::{
     RequestGate, RequestIdSource, hash_words, is_restart_marker, next_restart_marker,
 };
-pub(crate) use role::{CandidateState, Follower, Leader, Role, Transfer};
+pub(crate) use role::{CandidateState, Follower, Leader, LeadershipTransfer, Role};
 pub(crate) use waiters::{AppendedProposal, Waiter, Waiters};

@@ -2,7 +2,7 @@
 //!
 //! A replica's configuration may be out of date, so it answers any node. But a non-member's address may be reused
 //! by another node. So a replica never contacts a non-member first, and stops sending to it after
-//! `CONTACT_TTL_TIMEOUTS` election timeouts of silence.
+//! `TTL_IN_ELECTION_TIMEOUTS` election timeouts of silence.
 //!
 //! Source: Scylla's `raft_address_map`, whose entries for nodes outside the configuration expire.
 
@@ -11,9 +11,9 @@ use sunstar_base::{Micros, NodeId, Time};
 use crate::types::RaftConfig;
 
 /// How long a non-member may be sent messages after its own last message, in election timeouts.
-const CONTACT_TTL_TIMEOUTS: u64 = 4;
+const TTL_IN_ELECTION_TIMEOUTS: u64 = 4;
 /// The maximum number of non-members tracked. The least recently seen is evicted first.
-const CONTACTS_MAX: usize = 8;
+const NON_MEMBERS_MAX: usize = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct NonMemberContacts {
@@ -27,15 +27,15 @@ impl NonMemberContacts {
             known.1 = now;
             return;
         }
-        if self.last_seen.len() == CONTACTS_MAX {
-            let oldest = (0..CONTACTS_MAX).min_by_key(|&at| self.last_seen[at].1);
+        if self.last_seen.len() == NON_MEMBERS_MAX {
+            let oldest = (0..NON_MEMBERS_MAX).min_by_key(|&at| self.last_seen[at].1);
             self.last_seen.swap_remove(oldest.expect("it is full"));
         }
         self.last_seen.push((node, now));
     }
 
     pub(crate) fn is_recent(&self, now: Time, node: NodeId, config: &RaftConfig) -> bool {
-        let span = Micros(config.election_timeout.0 * CONTACT_TTL_TIMEOUTS);
+        let span = Micros(config.election_timeout.0 * TTL_IN_ELECTION_TIMEOUTS);
         self.last_seen.iter().any(|known| known.0 == node && now < known.1 + span)
     }
 }
@@ -49,9 +49,9 @@ mod tests {
     #[test]
     fn contacts_are_bounded_and_expire() {
         let config = RaftConfig::new(GroupId(1), NodeId(1));
-        let span = Micros(config.election_timeout.0 * CONTACT_TTL_TIMEOUTS);
+        let span = Micros(config.election_timeout.0 * TTL_IN_ELECTION_TIMEOUTS);
         let mut contacts = NonMemberContacts::default();
-        let nodes = (1..=CONTACTS_MAX as u64 + 1).map(NodeId);
+        let nodes = (1..=NON_MEMBERS_MAX as u64 + 1).map(NodeId);
         for (millis, node) in (0..).zip(nodes.clone()) {
             contacts.record(Time(0) + Micros::from_millis(millis), node);
         }
@@ -59,6 +59,6 @@ mod tests {
         assert!(!fresh(Time(0), 1), "its place was needed");
         assert!(fresh(Time(0), 2));
         assert!(!fresh(Time(0) + span + Micros::from_millis(1), 2), "its time is over");
-        assert_eq!(contacts.last_seen.len(), CONTACTS_MAX);
+        assert_eq!(contacts.last_seen.len(), NON_MEMBERS_MAX);
     }
 }

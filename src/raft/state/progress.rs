@@ -34,19 +34,19 @@ pub(crate) struct Progress {
     /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals `match_index`
     /// unless some responses were excluded from quorums, as after data loss.
     pub(crate) quorum_match_index: Index,
-    /// The highest index that the follower acknowledged while its state machine had reached its latest
-    /// configuration. Never decreases; at most `quorum_match_index`.
+    /// The highest index that the follower acknowledged with its latest configuration entry already applied. Never
+    /// decreases; at most `quorum_match_index`.
     pub(crate) config_applied_index: Index,
     /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
     pub(crate) quorum_excluded: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
     pub(crate) next_index: Index,
     /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
-    pub(crate) reported_commit: Index,
+    pub(crate) reported_commit_index: Index,
     /// The highest index whose commit the follower awaits for a forwarded proposal or read. Never decreases.
-    pub(crate) awaited_commit: Index,
+    pub(crate) awaited_commit_index: Index,
     /// The highest commit index sent to the follower. Zeroed when messages may have been lost or rejected.
-    sent_commit: Index,
+    sent_commit_index: Index,
     /// Whether the follower is being probed, sent a stream of appends, or sent a snapshot.
     pub(crate) state: ProgressState,
     /// The state of reading evicted entries from disk for this follower.
@@ -60,7 +60,7 @@ pub(crate) struct Progress {
     pub(crate) acked_read_round: u64,
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
     /// enough, and its clock passed the drift check. At most `acked_read_round`.
-    pub(crate) lease_round: u64,
+    pub(crate) acked_lease_round: u64,
     pub(crate) clock_drift: DriftCheck,
 }
 
@@ -68,14 +68,14 @@ pub(crate) struct Progress {
 pub(crate) enum ProgressState {
     /// The leader searches for the last matching entry, one append at a time.
     Probe {
-        /// When the outstanding probe was sent. Cleared by its response, or by a heartbeat response that shows it lost.
+        /// When the unanswered probing append was sent. Cleared by its response, or once a heartbeat shows it was lost.
         probed_at: Option<Time>,
     },
     /// The leader pipelines appends without waiting for responses.
     Replicate {
         window: Inflights,
         /// When the match index last advanced, or the window became non-empty. Used to detect lost appends.
-        advanced_at: Time,
+        last_progress_at: Time,
     },
     /// A snapshot is being sent to the follower, so appends are paused.
     Snapshot {
@@ -88,8 +88,8 @@ pub(crate) enum ProgressState {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogRange {
     /// The index before the first entry in memory.
-    pub(crate) base: Index,
-    pub(crate) last: Index,
+    pub(crate) base_index: Index,
+    pub(crate) last_index: Index,
 }
 
 #[derive(Debug, Default)]
@@ -102,8 +102,8 @@ pub(crate) struct Inflights {
 /// The leader's next replication step after a heartbeat response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeartbeatAction {
-    /// No extra probe is needed.
-    Continue,
+    /// The heartbeat response gives no reason to send the follower an extra probing append.
+    NoProbe,
     /// Append responses are overdue, so the leader probes with an empty append.
     Probe,
 }
@@ -113,16 +113,16 @@ pub(crate) enum HeartbeatAction {
 pub(crate) struct DiskFetch {
     /// The first index of the pending disk read, if any.
     pub(crate) pending_from: Option<Index>,
-    /// The index and term of the last entry read, which the next append names as its previous entry.
-    pub(crate) last_read: Option<(Index, Term)>,
+    /// The index and term of the last entry read from disk, which the next append names as its previous entry.
+    pub(crate) last_read_entry: Option<(Index, Term)>,
 }
 
 impl DiskFetch {
-    /// Returns the term at `index`, if that is the last entry read or index 0.
+    /// Returns the term at `index`, which is known only for index 0 and the entry last read from disk.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         let first = (Index::ZERO, Term(0));
         let known =
-            self.last_read.into_iter().chain([first]).find(|last_read| last_read.0 == index);
+            self.last_read_entry.into_iter().chain([first]).find(|last_read| last_read.0 == index);
         known.map(|last_read| last_read.1)
     }
 }
@@ -138,16 +138,16 @@ impl Progress {
             config_applied_index: Index::ZERO,
             quorum_excluded: false,
             next_index: last_index.next(),
-            reported_commit: Index::ZERO,
-            awaited_commit: Index::ZERO,
-            sent_commit: Index::ZERO,
+            reported_commit_index: Index::ZERO,
+            awaited_commit_index: Index::ZERO,
+            sent_commit_index: Index::ZERO,
             state: ProgressState::Probe { probed_at: None },
             disk_fetch: DiskFetch::default(),
             last_contact: now,
             last_sent_at: now,
             heartbeat_sent_at: now,
             acked_read_round: 0,
-            lease_round: 0,
+            acked_lease_round: 0,
             clock_drift: DriftCheck::default(),
         }
     }
@@ -190,9 +190,9 @@ impl Progress {
         self.last_sent_at = now;
         match &mut self.state {
             ProgressState::Probe { probed_at } => *probed_at = Some(now),
-            ProgressState::Replicate { window, advanced_at } => {
+            ProgressState::Replicate { window, last_progress_at } => {
                 if window.is_empty() {
-                    *advanced_at = now;
+                    *last_progress_at = now;
                 }
                 window.push(last_index, bytes);
                 self.next_index = last_index.next();
@@ -222,13 +222,13 @@ impl Progress {
         self.next_index = last_index.next();
     }
 
-    pub(crate) fn commit_sent(&mut self, index: Index) {
-        self.sent_commit = self.sent_commit.max(index);
+    pub(crate) fn record_sent_commit(&mut self, index: Index) {
+        self.sent_commit_index = self.sent_commit_index.max(index);
     }
 
-    /// Whether the follower awaits a commit, and `index` exceeds the commit index that it was last sent.
+    /// Whether to send the follower the commit index `index`: it is waiting for a commit, and was last sent a lower one.
     pub(crate) fn awaits_commit(&self, index: Index) -> bool {
-        self.sent_commit < self.awaited_commit.min(index)
+        self.sent_commit_index < self.awaited_commit_index.min(index)
             && matches!(self.state, ProgressState::Replicate { .. })
     }
 
@@ -262,7 +262,7 @@ impl Progress {
     }
 
     /// Counts an acknowledgement towards commitment. Returns whether `quorum_match_index` advanced.
-    pub(crate) fn count_ack(&mut self, index: Index) -> bool {
+    pub(crate) fn count_ack_for_quorum(&mut self, index: Index) -> bool {
         let advanced = index > self.quorum_match_index;
         self.quorum_match_index = self.quorum_match_index.max(index);
         advanced
@@ -283,10 +283,10 @@ impl Progress {
         self.next_index = self.next_index.max(index.next());
         match &mut self.state {
             ProgressState::Probe { .. } => self.become_replicate(now),
-            ProgressState::Replicate { window, advanced_at } => {
-                window.free_to(index);
+            ProgressState::Replicate { window, last_progress_at } => {
+                window.free_up_to(index);
                 if advanced {
-                    *advanced_at = now;
+                    *last_progress_at = now;
                 }
             }
             ProgressState::Snapshot { .. } if index >= resumable_from => self.become_replicate(now),
@@ -315,7 +315,7 @@ impl Progress {
 
     /// Returns to probing after a connection reset. A snapshot transfer is left for the host to resume.
     pub(crate) fn reset(&mut self, log: LogRange) {
-        self.reported_commit = Index::ZERO;
+        self.reported_commit_index = Index::ZERO;
         if !self.awaits_snapshot() {
             self.become_probe(self.next_probe_index(log));
         }
@@ -341,20 +341,20 @@ impl Progress {
         match &mut self.state {
             ProgressState::Probe { probed_at } => {
                 probed_at.take_if(|sent_at| now.since(*sent_at) >= interval);
-                HeartbeatAction::Continue
+                HeartbeatAction::NoProbe
             }
-            ProgressState::Replicate { window, advanced_at } => {
+            ProgressState::Replicate { window, last_progress_at } => {
                 let counted = !self.quorum_excluded && self.quorum_match_index == self.match_index;
                 let is_idle = window.is_empty() && counted;
-                if is_idle || now.since(*advanced_at) < interval {
-                    return HeartbeatAction::Continue;
+                if is_idle || now.since(*last_progress_at) < interval {
+                    return HeartbeatAction::NoProbe;
                 }
-                *advanced_at = now;
+                *last_progress_at = now;
                 HeartbeatAction::Probe
             }
             ProgressState::Snapshot { probed_at } => {
                 if now.since(*probed_at) < interval {
-                    return HeartbeatAction::Continue;
+                    return HeartbeatAction::NoProbe;
                 }
                 *probed_at = now;
                 HeartbeatAction::Probe
@@ -370,7 +370,7 @@ impl Progress {
         let counted = self.quorum_match_index;
         assert!(counted <= last_index, "{node}: vouched {counted}, last {last_index}");
         assert!(self.config_applied_index <= counted, "{node}: ready beyond {counted}");
-        assert!(self.lease_round <= self.acked_read_round, "{node}: an unanswered promise");
+        assert!(self.acked_lease_round <= self.acked_read_round, "{node}: an unanswered promise");
         if let ProgressState::Replicate { window, .. } = &self.state {
             let bytes: usize = window.appends.iter().map(|append| append.1).sum();
             assert_eq!(bytes, window.bytes, "{node}: bytes in flight");
@@ -381,20 +381,21 @@ impl Progress {
     /// never precedes the in-memory log, as a follower may have more than it acknowledged and need no snapshot.
     fn next_probe_index(&self, log: LogRange) -> Index {
         let has_match = self.match_index > Index::ZERO;
-        let next = if has_match { self.match_index.next() } else { log.last.next() };
-        next.max(log.base.next())
+        let next = if has_match { self.match_index.next() } else { log.last_index.next() };
+        next.max(log.base_index.next())
     }
 
     fn become_probe(&mut self, next_index: Index) {
         assert!(next_index > self.match_index, "probes {next_index}, has {}", self.match_index);
         self.next_index = next_index;
-        self.sent_commit = Index::ZERO;
+        self.sent_commit_index = Index::ZERO;
         self.state = ProgressState::Probe { probed_at: None };
     }
 
     fn become_replicate(&mut self, now: Time) {
         self.next_index = self.match_index.next();
-        self.state = ProgressState::Replicate { window: Inflights::default(), advanced_at: now };
+        self.state =
+            ProgressState::Replicate { window: Inflights::default(), last_progress_at: now };
     }
 }
 
@@ -424,11 +425,12 @@ impl Inflights {
     }
 
     /// Frees all appends that end at or before the acknowledged `index`.
-    fn free_to(&mut self, index: Index) {
+    fn free_up_to(&mut self, index: Index) {
         while let Some((_, bytes)) = self.appends.pop_front_if(|append| append.0 <= index) {
             self.bytes -= bytes;
         }
-        // Bytes still counted for an empty window would never be freed, and could block replication permanently.
+        // With no appends in flight, the byte count must be 0. A remainder would never be freed, and could block
+        // replication.
         assert!(!self.is_empty() || self.bytes == 0, "{} bytes in an empty window", self.bytes);
     }
 }

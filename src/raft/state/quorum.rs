@@ -51,7 +51,7 @@ pub(crate) fn tally_votes(configuration: &Configuration, votes: &[(NodeId, bool)
     }
 }
 
-const fn majority(voters: usize) -> usize {
+const fn majority_size(voters: usize) -> usize {
     voters / 2 + 1
 }
 
@@ -61,7 +61,9 @@ fn reached_by_majority<T: Copy + Ord + Default>(
 ) -> Option<T> {
     match voters.len() {
         0 => None,
-        1..=SMALL_GROUP_MAX => Some(majority_value::<T, SMALL_GROUP_MAX>(voters, value)),
+        1..=SMALL_GROUP_VOTERS_MAX => {
+            Some(majority_value::<T, SMALL_GROUP_VOTERS_MAX>(voters, value))
+        }
         _ => Some(majority_value::<T, NODES_MAX>(voters, value)),
     }
 }
@@ -79,7 +81,7 @@ fn majority_value<T: Copy + Ord + Default, const CAPACITY: usize>(
     }
     let values = &mut values[..count];
     values.sort_unstable();
-    values[count - majority(count)]
+    values[count - majority_size(count)]
 }
 
 fn tally_majority(half: &[NodeId], votes: &[(NodeId, bool)]) -> VoteResult {
@@ -87,7 +89,7 @@ fn tally_majority(half: &[NodeId], votes: &[(NodeId, bool)]) -> VoteResult {
         let matches = |voter: &&NodeId| votes.contains(&(**voter, wanted));
         half.iter().filter(matches).count()
     };
-    let needed = majority(half.len());
+    let needed = majority_size(half.len());
     if count_votes(true) >= needed {
         VoteResult::Won
     } else if half.len() - count_votes(false) < needed {
@@ -99,7 +101,7 @@ fn tally_majority(half: &[NodeId], votes: &[(NodeId, bool)]) -> VoteResult {
 
 /// The size of the scratch array for typical groups. Quorums are computed several times per proposal, so zeroing
 /// `NODES_MAX` elements each time would be wasteful.
-const SMALL_GROUP_MAX: usize = 8;
+const SMALL_GROUP_VOTERS_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {

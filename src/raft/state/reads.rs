@@ -11,7 +11,7 @@ use crate::types::{Lease, Output};
 pub(crate) struct ReadRounds {
     /// The number of the latest heartbeat round; 0 before the first. Never decreases within a term.
     latest_round: u64,
-    /// The unconfirmed reads in round order, one per round.
+    /// The reads that await a quorum's confirmation, oldest first. Each has its own heartbeat round.
     pub(crate) pending: VecDeque<PendingRead>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct PendingRead {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadOrigin {
     /// A local read, with the caller's opaque context value.
-    Host(u64),
+    Local(u64),
     /// A forwarded read, with the follower and its request ID.
     Follower(NodeId, u64),
 }
@@ -59,20 +59,20 @@ impl ReadRounds {
         self.pending.front().map(|read| read.round)
     }
 
-    /// Returns when `round` began, if its read is still pending.
-    pub(crate) fn begun_at(&self, round: u64) -> Option<Time> {
+    /// Returns when heartbeat round `round` began, if the read that it confirms is still pending.
+    pub(crate) fn round_start_time(&self, round: u64) -> Option<Time> {
         let at = self.pending.binary_search_by_key(&round, |read| read.round).ok()?;
         Some(self.pending[at].begun_at)
     }
 
     /// Returns the start time of the oldest pending read in `first_round` or later.
-    pub(crate) fn oldest_start_from(&self, first_round: u64) -> Option<Time> {
+    pub(crate) fn oldest_read_start(&self, first_round: u64) -> Option<Time> {
         let at = self.pending.partition_point(|read| read.round < first_round);
         self.pending.get(at).map(|read| read.begun_at)
     }
 
     /// Drops the reads that `node` forwarded. The follower fails them itself when its connection is lost.
-    pub(crate) fn drop_forwarded_by(&mut self, node: NodeId) {
+    pub(crate) fn drop_reads_from(&mut self, node: NodeId) {
         self.pending
             .retain(|read| !matches!(read.origin, ReadOrigin::Follower(from, _) if from == node));
     }
@@ -111,7 +111,7 @@ impl ForwardedReads {
     }
 
     /// Removes the read that a response matches, and returns its context. Responses may be reordered or duplicated.
-    pub(crate) fn take(&mut self, request: u64) -> Option<u64> {
+    pub(crate) fn take_context(&mut self, request: u64) -> Option<u64> {
         let position = self.pending.iter().position(|read| read.request_id == request)?;
         self.pending.remove(position).map(|read| read.context)
     }
@@ -119,20 +119,20 @@ impl ForwardedReads {
 
 /// The followers to which a leader sends the heartbeats that confirm reads.
 #[derive(Debug)]
-pub(crate) enum ReadTargets {
-    /// Read heartbeats go to all followers, from `first_round` on. This is the only state without `ask_quorum_first`.
+pub(crate) enum ReadHeartbeatTargets {
+    /// From `first_round` on, reads are confirmed with all followers. Always the case without `ask_quorum_first`.
     All { first_round: u64 },
     /// Read heartbeats go only to `nodes`, the fastest quorum, from `first_round` until the time `expires_at`.
     Fastest { nodes: Vec<NodeId>, first_round: u64, expires_at: Time },
 }
 
-impl Default for ReadTargets {
+impl Default for ReadHeartbeatTargets {
     fn default() -> Self {
         Self::All { first_round: 0 }
     }
 }
 
-impl ReadTargets {
+impl ReadHeartbeatTargets {
     /// Whether the heartbeats of a new read round go to `node`.
     pub(crate) fn includes(&self, node: NodeId) -> bool {
         match self {
@@ -161,7 +161,7 @@ pub(crate) struct VotePromise {
 }
 
 impl Lease {
-    /// Whether the drift bound lets a voter's clock advance by `voters` while the leader's advances by `own`.
+    /// Whether clock drift is within bounds if a voter's clock advanced by `voters` while the leader's did by `own`.
     pub(crate) fn allows_drift(self, own: Micros, voters: Micros) -> bool {
         let scaled = u128::from(voters.0) * u128::from(100_u64.saturating_sub(self.drift_percent));
         scaled <= u128::from(own.0) * 100
@@ -186,8 +186,8 @@ impl LeaderLease {
 }
 
 impl VotePromise {
-    /// Returns a starting replica's vote promise. With leases, it withholds its vote for `timeout`.
-    pub(crate) fn at_start(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
+    /// With leases, a starting replica withholds its vote for `timeout`, since a leader's lease may still be valid.
+    pub(crate) fn after_restart(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
         Self { leader: None, expires_at: lease.map_or(Time(0), |_| now + timeout) }
     }
 }

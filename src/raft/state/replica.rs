@@ -3,8 +3,8 @@
 use sunstar_base::{Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::{
-    Forwarding, Leader, Liveness, Log, Membership, NonMemberContacts, Recovery, RequestIdSource,
-    Role, VotePromise, Waiters,
+    Leader, Liveness, Log, Membership, NonMemberContacts, ProposalForwarding, Recovery,
+    RequestIdSource, Role, VotePromise, Waiters,
 };
 use crate::types::{Entry, HardState, Message, MessageBody, Output, RaftConfig, RoleKind};
 
@@ -31,7 +31,7 @@ pub struct Raft {
     /// vote. Cleared by `advance_recovery` or `force_configuration`.
     pub(crate) recovery: Option<Recovery>,
     /// Keeps request IDs distinct across restarts; `None` if the host supplied a random number for that purpose.
-    pub(crate) id_source: Option<RequestIdSource>,
+    pub(crate) request_id_source: Option<RequestIdSource>,
     /// The ID of the last read forwarded to a leader. It survives role changes, so that a late response never
     /// matches a new request.
     pub(crate) last_read_id: u64,
@@ -40,7 +40,7 @@ pub struct Raft {
     /// The locally submitted proposals that a leader has appended, and whose outcome is pending.
     pub(crate) waiters: Waiters,
     /// The proposals forwarded to a leader and not yet answered, and the IDs of proposals forwarded by peers.
-    pub(crate) forwarding: Forwarding,
+    pub(crate) forwarding: ProposalForwarding,
     /// Whether the host has forbidden this replica to campaign (`bar`).
     pub(crate) campaign_barred: bool,
     /// The index that the host's state machine has reached, if the host reports it separately (`note_state`).
@@ -161,7 +161,7 @@ impl Raft {
         Message { from: self.config.node, to, term: self.hard_state.term, body }
     }
 
-    /// Sends a message that reveals neither log nor vote. It waits for the disk only if `output` has a new hard state.
+    /// Sends a message that does not depend on a durable log or vote. It is delayed only by a new hard state in `output`.
     pub(crate) fn send(&self, to: NodeId, body: MessageBody, output: &mut Output) {
         assert!(!body.needs_durability(), "{body:?} must wait for the disk");
         let message = self.build_message(to, body);

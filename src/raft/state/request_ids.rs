@@ -9,27 +9,27 @@ use crate::types::{HardState, Message, MessageBody};
 #[derive(Debug)]
 pub(crate) struct RequestIdSource {
     /// The seed of request IDs: a hash of the replica's initial state and of the leaders' messages since its start.
-    pub(crate) state_hash: u64,
+    pub(crate) id_seed: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
     pub(crate) is_initialized: bool,
     /// Delays requests until a changed hard state is durable, so that a restart cannot reuse their IDs.
     pub(crate) request_gate: Option<RequestGate>,
 }
 
-/// Holds back requests while a restart could still reuse their IDs, because the stored hard state is unchanged.
+/// Delays requests to the leader until a new hard state is durable. Before that, a restart could reuse their IDs.
 #[derive(Debug)]
 pub(crate) struct RequestGate {
     pub(crate) initial_hard_state: HardState,
     /// The ID of the self-addressed message which signals that a new hard state is durable.
-    pub(crate) sync_id: u64,
-    /// Requests that wait for the disk, oldest first.
+    pub(crate) durability_marker_id: u64,
+    /// The requests to the leader that are held back until the new hard state is durable, oldest first.
     pub(crate) held_requests: Vec<Message>,
 }
 
 impl RequestIdSource {
     /// Creates the ID source from a starting replica's seed, start time and persistent state.
     pub(crate) fn new(now: Time, seed: u64, initial_hard_state: HardState, log: &Log) -> Self {
-        let state_hash = hash_words([
+        let id_seed = hash_words([
             seed,
             now.0,
             initial_hard_state.term.0,
@@ -37,13 +37,16 @@ impl RequestIdSource {
             log.last_term().0,
             log.last_index().0,
         ]);
-        let gate =
-            RequestGate { initial_hard_state, sync_id: state_hash, held_requests: Vec::new() };
-        Self { state_hash, is_initialized: false, request_gate: Some(gate) }
+        let gate = RequestGate {
+            initial_hard_state,
+            durability_marker_id: id_seed,
+            held_requests: Vec::new(),
+        };
+        Self { id_seed, is_initialized: false, request_gate: Some(gate) }
     }
 
-    /// Mixes the term and log position of a leader's message into `state_hash`.
-    pub(crate) fn observe_message(&mut self, now: Time, message: &Message) {
+    /// Mixes the term and log position of a leader's message into `id_seed`.
+    pub(crate) fn mix_into_seed(&mut self, now: Time, message: &Message) {
         let (commit_index, progress) = match message.body {
             MessageBody::Append { commit_index, previous_index, .. } => {
                 (commit_index, previous_index.0)
@@ -51,13 +54,12 @@ impl RequestIdSource {
             MessageBody::Heartbeat { commit_index, round } => (commit_index, round),
             _ => return,
         };
-        self.state_hash =
-            hash_words([self.state_hash, now.0, message.term.0, commit_index.0, progress]);
+        self.id_seed = hash_words([self.id_seed, now.0, message.term.0, commit_index.0, progress]);
     }
 
     /// Returns a request ID for a recovery query (`Survey`); never 0.
     pub(crate) fn recovery_query_id(&self) -> u64 {
-        self.state_hash.max(1)
+        self.id_seed.max(1)
     }
 }
 
@@ -81,6 +83,7 @@ pub(crate) fn hash_words<const N: usize>(words: [u64; N]) -> u64 {
     })
 }
 
-/// The first of the reserved vote values that count restarts. The upper half spells "LIFE" and fits a signed integer. The
-/// lower half counts down, so that a host which truncates the value does not read back a small node ID.
+/// The first reserved node ID that is stored as the vote to count restarts. The upper half spells "LIFE" and fits a
+/// signed integer. The lower half counts down, so that a host which truncates the value does not read back a small node
+/// ID.
 const FIRST_RESTART_MARKER: NodeId = NodeId(0x4C49_4645_FFFF_FFFF);

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Index, Micros, NodeId, Time};
 
-use super::{ForwardedReads, LeaderLease, Progress, ReadRounds, ReadTargets};
+use super::{ForwardedReads, LeaderLease, Progress, ReadHeartbeatTargets, ReadRounds};
 use crate::types::RoleKind;
 
 /// A replica's role in its current term. A role's state is dropped when the role changes.
@@ -30,11 +30,12 @@ pub(crate) struct Follower {
     /// When the election timer fires. It may be in the past while the timer is paused (`is_election_timer_paused`).
     pub(crate) election_at: Time,
     /// The index up to which the current leader's appends have proven that the local log matches the leader's.
-    pub(crate) verified_index: Index,
+    pub(crate) leader_match_index: Index,
     /// The highest commit index in the current leader's heartbeats. This replica must have acknowledged that index.
     pub(crate) heartbeat_commit: Index,
     pub(crate) forwarded_reads: ForwardedReads,
-    /// Each member's acknowledged index; empty unless `counts_everywhere` is set.
+    /// Each member's acknowledged index, from which a follower computes the commit index. Empty without
+    /// `counts_everywhere`.
     pub(crate) peer_acks: PeerAcks,
 }
 
@@ -60,19 +61,19 @@ pub(crate) struct Leader {
     /// `Input::Appended`. Entries of earlier terms need no tracking, since they commit with the first of this term.
     pub(crate) durable_index: Index,
     /// The leadership transfer in progress, during which proposals are rejected.
-    pub(crate) transfer: Option<Transfer>,
+    pub(crate) transfer: Option<LeadershipTransfer>,
     /// The lease under which reads need no heartbeat round.
     pub(crate) lease: LeaderLease,
     /// Reads that wait for a quorum to confirm the leadership.
     pub(crate) reads: ReadRounds,
     /// The followers that receive the heartbeats which confirm reads.
-    pub(crate) read_targets: ReadTargets,
+    pub(crate) read_targets: ReadHeartbeatTargets,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct LeadershipTransfer {
     pub(crate) to: NodeId,
-    /// When the transfer is aborted.
+    /// The time at which the leadership transfer is aborted if it has not completed.
     pub(crate) deadline: Time,
     /// Whether `TimeoutNow` was sent, which happens once the target has every entry.
     pub(crate) timeout_now_sent: bool,
@@ -87,7 +88,7 @@ impl Follower {
             leader_run_id: None,
             suspects_leader: false,
             leader_queried_at: None,
-            verified_index: Index::ZERO,
+            leader_match_index: Index::ZERO,
             heartbeat_commit: Index::ZERO,
             election_at: now,
             forwarded_reads: ForwardedReads::default(),

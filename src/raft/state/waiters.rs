@@ -76,12 +76,12 @@ impl Waiters {
             let is_own = |checksum| checksum_at(proposal.index) == Some(checksum);
             match term_at(proposal.index) {
                 Some(term) if term != proposal.term => {
-                    proposal.report(Outcome::Rejected(refusal), output);
+                    proposal.report_outcome(Outcome::Rejected(refusal), output);
                 }
                 Some(_) if proposal.waiter.checksum.is_none_or(is_own) => {
                     self.handle_committed(proposal, output);
                 }
-                _ => proposal.report(Outcome::Unknown, output),
+                _ => proposal.report_outcome(Outcome::Unknown, output),
             }
         }
         // Terms never decrease along a log, so a remaining proposal from before `commit_term` can never commit.
@@ -90,7 +90,7 @@ impl Waiters {
             self.uncommitted.retain(|proposal| {
                 let possible = proposal.term >= commit_term;
                 if !possible {
-                    proposal.report(Outcome::Rejected(refusal), output);
+                    proposal.report_outcome(Outcome::Rejected(refusal), output);
                 }
                 possible
             });
@@ -106,7 +106,7 @@ impl Waiters {
     /// Resolves all undecided proposals as `Unknown`. Committed ones still complete when they are applied.
     pub(crate) fn resolve_as_unknown(&mut self, output: &mut Output) {
         for proposal in self.uncommitted.drain(..) {
-            proposal.report(Outcome::Unknown, output);
+            proposal.report_outcome(Outcome::Unknown, output);
         }
     }
 
@@ -121,10 +121,10 @@ impl Waiters {
 impl AppendedProposal {
     fn report_done(self, output: &mut Output) {
         let Self { term, index, .. } = self;
-        self.report(Outcome::Done { term, index }, output);
+        self.report_outcome(Outcome::Done { term, index }, output);
     }
 
-    fn report(self, outcome: Outcome, output: &mut Output) {
+    fn report_outcome(self, outcome: Outcome, output: &mut Output) {
         self.waiter.report(outcome, output);
     }
 }

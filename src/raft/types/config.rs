@@ -68,8 +68,8 @@ pub struct RaftConfig {
     pub promote_learners: bool,
     /// A learner has caught up when it lacks no more entries than this.
     pub promotion_lag_max: u64,
-    /// The maximum bytes of entries (`Entry::cost`) output for applying and not yet reported as applied. A larger
-    /// entry is output alone. This bounds the time that the host spends applying one batch.
+    /// The maximum bytes of entries (`Entry::cost`) handed to the host to apply, and not yet reported as applied. A
+    /// larger entry is handed over alone. This bounds the time that the host spends applying one batch.
     pub apply_bytes_max: usize,
     /// The maximum number of submitted proposals that await an outcome. Further ones are rejected.
     pub waiters_max: usize,

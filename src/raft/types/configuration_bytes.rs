@@ -130,7 +130,7 @@ impl Configuration {
             return Err(ConfigurationError::Incarnations);
         }
         if self.is_staged() {
-            return self.check_staging();
+            return self.check_voters_next();
         }
         if self.learners.iter().any(|&node| self.is_incoming(node)) {
             return Err(ConfigurationError::VoterAndLearner);
@@ -139,7 +139,7 @@ impl Configuration {
     }
 
     /// Validates `voters_next`. A current voter may also be listed as a learner only if the change demotes it.
-    fn check_staging(&self) -> Result<(), ConfigurationError> {
+    fn check_voters_next(&self) -> Result<(), ConfigurationError> {
         let contains = |list: &[NodeId], node: &NodeId| list.binary_search(node).is_ok();
         let is_member =
             |node: &NodeId| contains(&self.voters, node) || contains(&self.learners, node);

@@ -7,7 +7,7 @@ use super::{Entry, EntryKind, HardState, Message, Refusal, SnapshotMeta};
 /// An event that the host passes to `Raft::step`.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed: the deadline may have been reached.
+    /// Time has passed, so the replica checks whether one of its timers has expired.
     Tick,
     /// A message from a peer.
     Message(Message),

@@ -159,9 +159,9 @@ pub enum Bug {
     AnySurveyCounts,
     /// A replica with a blank disk assumes that the group is new, and votes immediately.
     BlankReplicaVotesAtOnce,
-    /// A wiped voter skips querying its peers' terms if the configuration has its disk ID, as only a learner may.
+    /// A wiped voter whose disk ID is in the configuration skips asking for its peers' terms. Only a learner may skip that.
     NamedReplicaIsCertain,
-    /// A blank replica that replays the log mistakes a later configuration for the group's initial one.
+    /// A replica that replays the log onto an empty disk mistakes a later configuration for the group's initial one.
     PastConfigurationIsAFirstStart,
     /// A follower that lacks entries it has acknowledged does not start recovery, and is never repaired.
     LossGoesUnnoticed,

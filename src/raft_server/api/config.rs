@@ -26,7 +26,7 @@ pub struct HostConfig {
     pub election_timeout: Duration,
     /// How often a busy leader sends heartbeats. Defaults to 100 ms; at most a fifth of the election timeout.
     pub heartbeat_interval: Duration,
-    /// How long a call waits for a leader and a majority: ten seconds.
+    /// How long a request waits for a leader and a majority. Defaults to ten seconds.
     pub request_timeout: Duration,
     /// Lets leaders answer reads without asking a majority, which trusts the rates of the clocks. Off by default.
     pub lease: Option<Lease>,
@@ -86,7 +86,7 @@ pub struct GroupConfig {
 /// How a server with empty storage becomes a member.
 #[derive(Clone, Debug)]
 pub(crate) enum Bootstrap {
-    /// Creates the group together with the other founders, unless one of them already knows it.
+    /// Creates the group with the other initial members, unless one of them reports that it already exists.
     Create(InitialConfig),
     /// Asks these hosts to add this server. Never creates the group.
     Join(Vec<Address>),

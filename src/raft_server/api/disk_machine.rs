@@ -119,7 +119,7 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// Wraps a [`DiskStateMachine`] in a server. Dereferences to the machine, for queries.
+/// The wrapper in which a server holds a [`DiskStateMachine`]. Dereferences to the state machine, for queries.
 #[derive(Debug)]
 pub struct OnDisk<D>(pub(crate) D);
 

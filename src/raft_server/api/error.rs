@@ -5,26 +5,26 @@ use sunstar_base::{GroupId, NodeId};
 use super::members::{Address, Members};
 use super::storage_error::StorageError;
 
-/// A call that did not succeed. The variant says whether it is safe to repeat.
+/// The error of a failed request. The variant says whether the request is safe to retry.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The call had no effect, and will have none.
+    /// The request was rejected: it had no effect, and will have none.
     #[error("{0}")]
     Rejected(Reason),
-    /// The call may have taken effect, or may do so later, at most once.
+    /// The outcome is unknown: the request may have taken effect, or may do so later, at most once.
     #[error("the outcome is unknown: {0}")]
     Unknown(Reason),
 }
 
 impl Error {
-    /// Why the call failed.
+    /// Returns why the request failed.
     pub fn reason(&self) -> &Reason {
         let (Self::Rejected(reason) | Self::Unknown(reason)) = self;
         reason
     }
 
-    /// Whether the call may have taken effect.
+    /// Whether the failed request may nevertheless have taken effect.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown(_))
     }
@@ -86,7 +86,7 @@ pub enum Reason {
     /// A conditional membership change failed because the current members, given here, are not the expected ones.
     #[error("the members are {0}, which the change did not expect: decide again from those")]
     MembersDiffer(Members),
-    /// This member runs a version of the library that would ignore a change's condition.
+    /// The given member runs an older library version, which would ignore the condition of a membership change.
     #[error("{0} runs a version without conditional changes: upgrade it first")]
     OlderMember(NodeId),
     /// This host deleted its copy of the group, which continued with these members. It will not create the group again.
@@ -95,7 +95,7 @@ pub enum Reason {
          call Host::forget first"
     )]
     Moved(Members),
-    /// The group does not list this host.
+    /// This host is not a member of the group.
     #[error("this host is not a member of the group: call a member, or have one add this host")]
     NotAMember,
     /// The target of a leadership transfer does not respond.
@@ -125,7 +125,7 @@ pub enum Reason {
     /// An entry or snapshot was written by a newer version of this library, and cannot be decoded.
     #[error("the group's data cannot be read ({0}): upgrade this program")]
     Unreadable(String),
-    /// This server founded a group alone, and then heard from an older group with the same ID that lists it.
+    /// This server created a group alone, but an older group with the same ID turned out to have it as a member.
     #[error(
         "{0} belongs to another group of this ID, which lists this host: it seems that this host lost its storage. \
          Save what was written here since, empty the storage, and start with GroupConfig::join"
@@ -158,7 +158,7 @@ pub enum ConfigError {
         /// The format that the transport requires.
         rule: String,
     },
-    /// Two groups of this host would know one node ID at two addresses.
+    /// Two groups on this host would have different addresses for the same node ID.
     #[error(
         "{node} is at {address} in this host's group {group}: list that address, or give the other host an ID of its own"
     )]
@@ -166,9 +166,9 @@ pub enum ConfigError {
     SharedNode {
         /// The conflicting node ID.
         node: NodeId,
-        /// The node's address in the other group.
+        /// The address at which `group`, another group on this host, already knows the node.
         address: Address,
-        /// The other group that lists the node.
+        /// The other group on this host that has the node as a member.
         group: GroupId,
     },
     /// An import would replace this host's copy of a group.
@@ -273,7 +273,7 @@ pub enum ConfigError {
     /// A field of [`HostConfig`](crate::HostConfig) is out of range.
     #[error("{setting} must be {rule}")]
     Setting {
-        /// The field's name.
+        /// The name of the `HostConfig` field that is out of range.
         setting: &'static str,
         /// The constraint that the value violates.
         rule: &'static str,

@@ -28,6 +28,6 @@ pub enum Event {
         /// Whether the change is still in progress, as in [`Status::is_changing`](crate::Status::is_changing).
         is_changing: bool,
     },
-    /// This server has entered a new phase.
+    /// This server has entered a new lifecycle phase, such as serving or removed.
     Phase(Phase),
 }

@@ -50,7 +50,8 @@ pub trait StateMachine: 'static {
     fn members_changed(&mut self, _change: &MemberChange) {}
 }
 
-/// What a server can hold: any [`StateMachine`], or a machine [`OnDisk`](crate::OnDisk). You do not implement it.
+/// A state that a server can replicate: any [`StateMachine`], or a disk machine in [`OnDisk`](crate::OnDisk).
+/// You do not implement it.
 #[expect(private_bounds, reason = "the server knows how to run only these two kinds")]
 pub trait Replicated: Sealed + 'static {
     /// What a command returns.

@@ -8,11 +8,11 @@ use sunstar_base::NodeId;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// The commands in this server's state, as [`Status::applied`](crate::Status::applied).
+    /// The number of commands in this server's state, as in [`Status::applied`](crate::Status::applied).
     pub applied: u64,
-    /// The entries that are committed, and wait for the state machine or for another lane.
+    /// The number of committed entries that wait to be applied, or to be ordered against another lane's entries.
     pub unapplied_entries: u64,
-    /// The bytes of unanswered calls, which `pending_bytes_max` limits.
+    /// The total size of the unanswered requests, in bytes. Limited by `pending_bytes_max`.
     pub pending_bytes: u64,
     /// The bytes of log in memory.
     pub log_bytes: u64,

@@ -26,8 +26,9 @@ const VERSION: u32 = 1;
 pub enum ExportMode {
     /// The state with every command that was answered before the call, as for a backup. It needs a majority.
     Current,
-    /// All that this member has stored, for a group that has lost its majority. It may lack answered commands, and have
-    /// others that were never committed. Take the survivor with the highest [`Status::recency`](crate::Status::recency).
+    /// Exports everything that this member has stored, for a group that has lost its majority. It may lack acknowledged
+    /// commands, and have others that were never committed. Take the survivor with the highest
+    /// [`Status::recency`](crate::Status::recency).
     Salvage,
 }
 
@@ -98,14 +99,14 @@ impl HostHandle {
         input: impl AsyncRead + Unpin,
     ) -> Result<(), Error> {
         config.check()?;
-        let GroupConfig { group, bootstrap: Bootstrap::Create(founding) } = config else {
+        let GroupConfig { group, bootstrap: Bootstrap::Create(initial_config) } = config else {
             let setting = "the configuration of an import";
             let rule = "one with founders, not contacts";
             return Err(ConfigError::Setting { setting, rule }.into());
         };
         let mut parts = ExportReader { input, checksum: 0 };
         let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
-        let import = Box::new(ImportRequest { group, founding, preamble, chunks });
+        let import = Box::new(ImportRequest { group, initial_config, preamble, chunks });
         let imported = self.request(|done| Request::Import(import, done));
         let sending = async move {
             // If the host stops accepting chunks, its response carries the reason.

@@ -20,7 +20,7 @@ use crate::api::metrics::Metrics;
 use crate::api::status::Status;
 use crate::protocol::calls::{Call, Callback, Request};
 use crate::protocol::panics::catch_panic;
-use crate::protocol::roster::Change;
+use crate::protocol::roster::MembershipChange;
 
 /// A [`Host`] for any thread. Clones are cheap, and dropping them stops nothing.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct Handle<M> {
     host: HostHandle,
     group: GroupId,
     generation: u64,
-    machine: PhantomData<fn() -> M>,
+    machine_type: PhantomData<fn() -> M>,
 }
 
 impl Host {
@@ -50,7 +50,7 @@ impl<M: Replicated> Server<M> {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> Handle<M> {
         let (host, group, generation) = (self.host().handle(), self.group(), self.generation());
-        Handle { host, group, generation, machine: PhantomData }
+        Handle { host, group, generation, machine_type: PhantomData }
     }
 }
 
@@ -69,8 +69,8 @@ impl HostHandle {
         self.start_with_machine(config, || Ok(SharedMachine::from_memory_machine(make_empty)))
     }
 
-    /// See [`Host::start_on_disk`]. `open` runs on the host's thread. If that takes long beside other groups, open the
-    /// machine first and move it in.
+    /// Starts a server for an on-disk state machine. See [`Host::start_on_disk`]. `open` blocks the host's thread and
+    /// its other groups, so if it is slow, open the state machine first and move it in.
     pub fn start_on_disk<D: DiskStateMachine>(
         &self,
         config: GroupConfig,
@@ -217,29 +217,33 @@ impl<M: Replicated> Handle<M> {
 
     /// Replaces the group's members. See [`Server::change_members`].
     pub fn change_members(&self, members: Members) -> Pending<()> {
-        self.request_change(Change::SetMembers(members))
+        self.request_change(MembershipChange::SetMembers(members))
     }
 
     /// Replaces the members only if they are the `expected` ones. See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
         self.call(|done| {
-            Call::Reconfigure(Change::SetMembers(members).into(), Some(Box::new(expected)), done)
+            Call::Reconfigure(
+                MembershipChange::SetMembers(members).into(),
+                Some(Box::new(expected)),
+                done,
+            )
         })
     }
 
     /// Adds a voter, or promotes a learner. See [`Server::add_voter`].
     pub fn add_voter(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
-        self.request_change(Change::AddVoter(node, address.into()))
+        self.request_change(MembershipChange::AddVoter(node, address.into()))
     }
 
     /// Adds a learner, or demotes a voter. See [`Server::add_learner`].
     pub fn add_learner(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
-        self.request_change(Change::AddLearner(node, address.into()))
+        self.request_change(MembershipChange::AddLearner(node, address.into()))
     }
 
     /// Removes a voter or a learner. See [`Server::remove_member`].
     pub fn remove_member(&self, node: NodeId) -> Pending<()> {
-        self.request_change(Change::Remove(node))
+        self.request_change(MembershipChange::Remove(node))
     }
 
     /// Makes a voter the leader. See [`Server::transfer_leadership`].
@@ -249,12 +253,12 @@ impl<M: Replicated> Handle<M> {
 
     /// Makes a voter the leader of one lane (Raft log). See [`Server::transfer_lane`].
     pub fn transfer_lane(&self, lane: u16, to: NodeId) -> Pending<()> {
-        self.request_change(Change::SetLeader(lane, to))
+        self.request_change(MembershipChange::SetLeader(lane, to))
     }
 
     /// Takes a snapshot and compacts the log. See [`Server::snapshot`].
     pub fn snapshot(&self) -> Pending<()> {
-        self.call(Call::Snapshot)
+        self.call(Call::TakeSnapshot)
     }
 
     /// Returns this member's view of the group. See [`Server::status`].
@@ -284,7 +288,7 @@ impl<M: Replicated> Handle<M> {
         self.call(Call::AwaitStop)
     }
 
-    fn request_change(&self, change: Change) -> Pending<()> {
+    fn request_change(&self, change: MembershipChange) -> Pending<()> {
         self.call(|done| Call::Reconfigure(change.into(), None, done))
     }
 

@@ -14,7 +14,7 @@ use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, Stored
 use crate::protocol::calls::ExportRequest;
 use crate::protocol::jobs::{CancelToken, Job, JobResult, LoadedGroup, Pipe};
 use crate::protocol::machine::{Machine, RecordSink, RecordSource};
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader, StoredSnapshot};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader, StoredSnapshot};
 
 /// Runs one background job of one group.
 pub(super) struct JobWorker<'a, S> {
@@ -26,8 +26,10 @@ pub(super) struct JobWorker<'a, S> {
 impl<S: Storage> JobWorker<'_, S> {
     pub(super) async fn run_job(self, job: Job) -> JobResult {
         match job {
-            Job::Load(machine, wanted) => JobResult::Load(self.load_group(machine, wanted).await),
-            Job::Save(header, source, wanted) => {
+            Job::LoadGroup(machine, wanted) => {
+                JobResult::Load(self.load_group(machine, wanted).await)
+            }
+            Job::SaveSnapshot(header, source, wanted) => {
                 JobResult::Save(self.save_snapshot(*header, source, wanted).await)
             }
             Job::ReceiveSnapshot(header, machine, pipe) => {
@@ -80,7 +82,7 @@ impl<S: Storage> JobWorker<'_, S> {
             return Err(damage_error("snapshot", group, "it is another group's"));
         }
         let mut logs = Vec::new();
-        if header.contents == BodyKind::Tombstone {
+        if header.body_kind == SnapshotBodyKind::Tombstone {
             return Ok(Some((StoredSnapshot { header, bytes }, logs)));
         }
         for log in header.founding.log_ids(group) {
@@ -110,8 +112,8 @@ impl<S: Storage> JobWorker<'_, S> {
         mut source: Box<dyn RecordSource>,
         wanted: CancelToken,
     ) -> Result<StoredSnapshot, Reason> {
-        if header.contents == BodyKind::StoredByMachine {
-            // Await the machine's sync first, so that a storage error cannot hide its error.
+        if header.body_kind == SnapshotBodyKind::StoredByMachine {
+            // Await the on-disk state machine's sync first, so that a storage error cannot hide a failed sync.
             self.pacer.run_step(source.read()).await?;
             return self.save_header_only(header).await;
         }
@@ -220,7 +222,7 @@ impl<S: Storage> JobWorker<'_, S> {
 
     /// Stores a header-only snapshot, for a state that an on-disk machine has made durable.
     async fn save_header_only(&self, header: SnapshotHeader) -> Result<StoredSnapshot, Reason> {
-        let header = SnapshotHeader { contents: BodyKind::StoredByMachine, ..header };
+        let header = SnapshotHeader { body_kind: SnapshotBodyKind::StoredByMachine, ..header };
         let (writer, bytes) = self.begin_snapshot(&header).await?;
         writer.commit().await?;
         Ok(StoredSnapshot { header, bytes })
@@ -237,14 +239,15 @@ impl<S: Storage> JobWorker<'_, S> {
 
 /// Whether the machine must be restored from the snapshot. `stored` is an on-disk machine's command count.
 fn needs_restore(header: &SnapshotHeader, stored: Option<u64>) -> Result<bool, Reason> {
-    let is_in_machine = header.contents == BodyKind::StoredByMachine;
+    let is_in_machine = header.body_kind == SnapshotBodyKind::StoredByMachine;
     let has_records = !is_in_machine && header.cut.index > Index::ZERO;
     match stored {
         None if is_in_machine => Err(Reason::Machine(
             "the group's state is in a machine on disk: use start_on_disk".to_owned(),
         )),
         None => Ok(true),
-        // Imported and in-memory snapshots contain records, so restore them, even if that was done before a crash.
+        // A snapshot that was imported, or taken by an in-memory state machine, holds the state itself. Restore it,
+        // even if that was already done before a crash.
         Some(count) if has_records && [0, header.commands].contains(&count) => Ok(true),
         Some(count) if !has_records && count >= header.commands => Ok(false),
         Some(count) => Err(Reason::Machine(format!(

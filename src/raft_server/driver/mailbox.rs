@@ -25,7 +25,7 @@ impl Mailbox {
         if let Some(reason) = self.stop_reason.get() {
             return request.fail(Error::Rejected(reason.clone()));
         }
-        self.requests.borrow_mut().list.push(request);
+        self.requests.borrow_mut().requests.push(request);
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
@@ -43,20 +43,20 @@ impl Mailbox {
         start..start + command.len()
     }
 
-    /// Lets requests come in without waking the host, until the next [`Self::take`].
+    /// Lets requests come in without waking the host, until the next [`Self::take_requests`].
     pub(super) fn suppress_wakeups(&self) {
         self.waker.take();
     }
 
     /// Takes the queued requests by swapping them with the empty `requests`, and registers `waker`.
-    pub(super) fn take(&self, waker: &Waker, requests: &mut RequestBatch) {
+    pub(super) fn take_requests(&self, waker: &Waker, requests: &mut RequestBatch) {
         self.waker.set(Some(waker.clone()));
         std::mem::swap(&mut *self.requests.borrow_mut(), requests);
     }
 
     pub(super) fn close(&self, reason: &Reason) {
         let reason = self.stop_reason.get_or_init(|| reason.clone());
-        for request in self.requests.take().list {
+        for request in self.requests.take().requests {
             request.fail(Error::Rejected(reason.clone()));
         }
     }

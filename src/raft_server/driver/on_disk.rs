@@ -38,14 +38,14 @@ struct DiskAdapter<D> {
     is_dirty: Cell<bool>,
 }
 
-/// A record source that waits for the machine's sync, and then ends without records.
+/// A snapshot source that yields no records, and only waits until the on-disk state machine has synced.
 struct SyncOnlySource(MachineFuture<()>);
 
 /// An on-disk state machine's snapshot that is being read or written through `T`.
 struct OpenSnapshot<D, T> {
     adapter: Rc<DiskAdapter<D>>,
     id: SnapshotId,
-    /// The pending future that opens `stream`.
+    /// The pending future that opens the snapshot's reader or writer, `stream`.
     pending_open: Option<MachineFuture<T>>,
     stream: Option<T>,
 }
@@ -137,7 +137,7 @@ impl<D: DiskStateMachine, T> OpenSnapshot<D, T> {
     }
 
     async fn free(&mut self) -> Result<(), Reason> {
-        // Wait for the open to finish. Otherwise another thread could create files after the snapshot was dropped.
+        // Wait until the snapshot has opened. Otherwise another thread could create its files after it was dropped.
         if let Some(opening) = self.pending_open.take() {
             drop(opening.await);
         }

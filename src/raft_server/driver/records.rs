@@ -15,7 +15,8 @@ pub(super) struct JobPacer<'a> {
     clock: &'a dyn Fn() -> Time,
     time_slice: Micros,
     slice_ends_at: Cell<Time>,
-    /// Whether a job has yielded until the next event-loop turn. A waker would resume the job before the host's I/O.
+    /// Whether a snapshot job has yielded until the next event-loop turn. A flag is used because a waker would resume
+    /// the job before the host polls its I/O.
     pub has_yielded: Cell<bool>,
 }
 
@@ -24,7 +25,7 @@ impl<'a> JobPacer<'a> {
         Self { clock, time_slice, slice_ends_at: Cell::default(), has_yielded: Cell::new(false) }
     }
 
-    pub(super) fn begin_slice(&self) {
+    pub(super) fn begin_time_slice(&self) {
         self.slice_ends_at.set((self.clock)() + self.time_slice);
     }
 
@@ -41,7 +42,7 @@ impl<'a> JobPacer<'a> {
         result
     }
 
-    /// Passes the chunks in `front` to `put`, then the records of `source` packed into chunks. Closes `source`.
+    /// Emits a snapshot to `put`: the chunks in `front`, then the records of `source` in chunks. Closes `source`.
     pub(super) async fn pack_records(
         &self,
         front: Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! One member of one group, for callers on its host's thread.
+//! `Server`: the API of one Raft group member, for callers on its host's thread.
 
 use std::cell::{OnceCell, RefCell};
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::api::metrics::Metrics;
 use crate::api::status::Status;
 use crate::protocol::calls::{Call, Callback, Request};
 use crate::protocol::panics::catch_panic;
-use crate::protocol::roster::Change;
+use crate::protocol::roster::MembershipChange;
 
 /// One member of a group. Every call works on every member, whether or not it leads.
 ///
@@ -138,7 +138,7 @@ impl<M: Replicated> Server<M> {
         &self,
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.request_change(Change::SetMembers(members))
+        self.request_change(MembershipChange::SetMembers(members))
     }
 
     /// As [`change_members`](Self::change_members), but only if the members that were last asked for are `expected`, or
@@ -152,7 +152,7 @@ impl<M: Replicated> Server<M> {
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         start_call(|done| {
-            let change = Change::SetMembers(members).into();
+            let change = MembershipChange::SetMembers(members).into();
             self.call(Call::Reconfigure(change, Some(Box::new(expected)), done));
         })
     }
@@ -166,7 +166,7 @@ impl<M: Replicated> Server<M> {
         node: NodeId,
         address: A,
     ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
-        self.request_change(Change::AddVoter(node, address.into()))
+        self.request_change(MembershipChange::AddVoter(node, address.into()))
     }
 
     /// Adds a learner, demotes a voter, or changes a learner's address. It does not wait for the learner to catch up.
@@ -178,7 +178,7 @@ impl<M: Replicated> Server<M> {
         node: NodeId,
         address: A,
     ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
-        self.request_change(Change::AddLearner(node, address.into()))
+        self.request_change(MembershipChange::AddLearner(node, address.into()))
     }
 
     /// Removes a voter or a learner, which need not be running.
@@ -186,7 +186,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// As for [`change_members`](Self::change_members).
     pub fn remove_member(&self, node: NodeId) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.request_change(Change::Remove(node))
+        self.request_change(MembershipChange::Remove(node))
     }
 
     /// Makes a voter the leader, of the first lane if there are several. It stays the preferred leader, and takes over
@@ -210,7 +210,7 @@ impl<M: Replicated> Server<M> {
         lane: u16,
         to: NodeId,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.request_change(Change::SetLeader(lane, to))
+        self.request_change(MembershipChange::SetLeader(lane, to))
     }
 
     /// Stores a snapshot of this member's state, and frees the log before it. Servers also do that by themselves. A
@@ -219,7 +219,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the storage fails. The server then keeps its previous snapshot.
     pub fn snapshot(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::Snapshot(done)))
+        start_call(|done| self.call(Call::TakeSnapshot(done)))
     }
 
     /// Returns this member's local view of the group.
@@ -262,7 +262,10 @@ impl<M: Replicated> Server<M> {
         start_call(|done| self.on_stop(done))
     }
 
-    fn request_change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
+    fn request_change(
+        &self,
+        change: MembershipChange,
+    ) -> impl Future<Output = Result<(), Error>> + use<M> {
         start_call(|done| self.call(Call::Reconfigure(change.into(), None, done)))
     }
 
@@ -286,7 +289,7 @@ impl<M: Replicated> Server<M> {
     pub(super) fn call(&self, call: Call) {
         match self.0.stop_reason.get() {
             Some(reason) => call.fail(Error::Rejected(reason.clone())),
-            None => self.0.host.mailbox().push(Request::Call(self.0.group, call)),
+            None => self.0.host.mailbox().push(Request::ForGroup(self.0.group, call)),
         }
     }
 }

@@ -28,7 +28,7 @@ struct MemoryAdapter<M, F> {
     make_empty: F,
 }
 
-/// A new machine that is being filled from a snapshot.
+/// A new state machine that is being restored from a snapshot, to replace the current one.
 struct RestoreSink<M> {
     new: M,
     state: Rc<RefCell<M>>,

@@ -34,7 +34,8 @@ impl Host {
     /// As [`start`](Self::start), for a machine that stores its own state.
     ///
     /// # Errors
-    /// Also if the machine lacks commands whose log is freed, or has commands although this host has no log of the group.
+    /// Also if the state machine lacks commands that were trimmed from the log, or has applied commands although this
+    /// host has no log of the group.
     pub fn start_on_disk<D: DiskStateMachine>(
         &self,
         config: GroupConfig,

@@ -29,7 +29,7 @@ const DISK_JOBS_MAX: usize = 8;
 const EVENTS_PER_TURN_MAX: usize = 256;
 
 /// The heartbeat interval divided by this number is a snapshot job's time slice per event-loop turn.
-const TIME_SLICE_DIVISOR: u32 = 40;
+const SLICES_PER_HEARTBEAT: u32 = 40;
 
 type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -46,25 +46,25 @@ impl Host {
         config.check()?;
         let (remote, remote_calls) = CallReceiver::new();
         let host = Self::with_call_sender(config.node, remote);
-        let guard = CloseGuard { host: host.clone(), remote_calls };
+        let guard = MailboxCloseGuard { host: host.clone(), remote_calls };
         Ok((host, run_event_loop(config, parts, guard)))
     }
 }
 
 /// Closes a host's mailboxes however its future ends, so that no caller waits for ever.
-struct CloseGuard {
+struct MailboxCloseGuard {
     host: Host,
     remote_calls: CallReceiver<Host>,
 }
 
-impl CloseGuard {
+impl MailboxCloseGuard {
     fn close(&mut self, reason: &Reason) {
         self.host.close(reason);
         self.remote_calls.close(reason);
     }
 }
 
-impl Drop for CloseGuard {
+impl Drop for MailboxCloseGuard {
     fn drop(&mut self) {
         self.close(&Reason::Stopped);
     }
@@ -73,14 +73,14 @@ impl Drop for CloseGuard {
 async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     config: HostConfig,
     parts: Parts<S, T, D, C>,
-    mut guard: CloseGuard,
+    mut guard: MailboxCloseGuard,
 ) -> Result<(), Error> {
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
     let clock = Rc::new(clock);
     let stopwatch = Box::new(stopwatch(clock.clone()));
     let now = || clock.now();
-    let pacer = JobPacer::new(&now, (config.heartbeat_interval / TIME_SLICE_DIVISOR).into());
+    let pacer = JobPacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
     let mut protocol =
         Protocol::new(config, Box::new(detector), clock.seed(), stopwatch, T::check_address);
     let mut turns = EventLoop {
@@ -156,12 +156,12 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         &mut self,
         context: &mut Context<'_>,
         protocol: &mut Protocol,
-        guard: &mut CloseGuard,
+        guard: &mut MailboxCloseGuard,
     ) -> Poll<Result<(), StorageError>> {
         let mailbox = guard.host.mailbox();
         mailbox.suppress_wakeups();
         let mut has_more = guard.remote_calls.serve(context, &guard.host);
-        mailbox.take(context.waker(), &mut self.requests);
+        mailbox.take_requests(context.waker(), &mut self.requests);
         // Read the clock after taking the requests, because lease reads are validated against this time.
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
@@ -200,7 +200,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
             has_completed = true;
         }
         self.jobs.retain_mut(|job| {
-            self.pacer.begin_slice();
+            self.pacer.begin_time_slice();
             let Poll::Ready(report) = job.task.as_mut().poll(context) else { return true };
             protocol.job_completed(job.group, report);
             has_completed = true;
@@ -241,8 +241,8 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
                 | Job::Import(..) => {
                     self.jobs.push(begin(job, false));
                 }
-                Job::Load(..)
-                | Job::Save(..)
+                Job::LoadGroup(..)
+                | Job::SaveSnapshot(..)
                 | Job::RemoveSnapshot
                 | Job::Spill(..)
                 | Job::ReadSpill(..) => {

@@ -1,4 +1,4 @@
-//! The system's clocks, and the host's share of its executor's time.
+//! The system clocks, and the time slicing that keeps a busy host from starving its executor's I/O.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -16,8 +16,8 @@ use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
 const TIME_SLICE: Micros = Micros::from_millis(1);
-/// The minimum number of polls per time slice. A mostly idle host would otherwise pause at every poll.
-const SLICE_POLLS_MIN: u32 = 16;
+/// The minimum polls of the host's future per time slice. Otherwise a mostly idle host would yield at each.
+const POLLS_PER_SLICE_MIN: u32 = 16;
 
 thread_local! {
     /// The number of I/O polls observed on this thread's executor.
@@ -75,7 +75,7 @@ pub(super) async fn run_time_sliced<T>(work: impl Future<Output = T>) -> T {
         }
         let poll = work.as_mut().poll(context);
         polls += 1;
-        if polls >= SLICE_POLLS_MIN && SystemClock.now().since(resumed_at) >= TIME_SLICE {
+        if polls >= POLLS_PER_SLICE_MIN && SystemClock.now().since(resumed_at) >= TIME_SLICE {
             pause = Some(sleep(Duration::ZERO));
         }
         poll

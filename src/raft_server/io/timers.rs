@@ -24,7 +24,7 @@ const SLEEP_MAX: Duration = Duration::from_hours(1);
 const EXACT_TIMERS_MAX: usize = 16;
 
 thread_local! {
-    /// The queue of this thread's latest glommio executor.
+    /// The queue of pending sleeps of this thread's latest glommio executor.
     static QUEUE: RefCell<Weak<SleepQueue>> = const { RefCell::new(Weak::new()) };
 }
 
@@ -45,7 +45,7 @@ type SleepKey = (Instant, u64);
 
 #[derive(Default)]
 struct SleepQueue {
-    /// The ID of the executor that runs the alarms.
+    /// The ID of the glommio executor that runs this queue's timers.
     executor: usize,
     next_serial: Cell<u64>,
     sleeps: RefCell<BTreeMap<SleepKey, Waker>>,
@@ -120,7 +120,8 @@ impl SleepQueue {
         spawn(alarm).detach();
     }
 
-    /// Wakes only the sleeps due at `alarm`, because a later one may have started since the executor last polled I/O.
+    /// Wakes the sleeps due by `alarm`, the expired timer's deadline. Later sleeps keep waiting, because they may have
+    /// started after the executor last polled I/O.
     fn fire_alarm(self: &Rc<Self>, alarm: Instant) {
         self.alarms.borrow_mut().remove(&alarm);
         let due = ..=(alarm, u64::MAX);

@@ -32,7 +32,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Returns the watchdog of the executor with this ID. If there is none, `spawn` must poll its task at once.
+    /// Returns the executor's watchdog, starting one with `spawn` if needed. `spawn` must poll the task at once.
     pub(super) fn for_executor(executor: usize, spawn: impl FnOnce(WatchdogTask)) -> Rc<Self> {
         let known = WATCHDOG.with_borrow(Weak::upgrade).filter(|it| it.executor == executor);
         known.unwrap_or_else(|| {

@@ -57,7 +57,7 @@ impl FailureDetector for TimeoutDetector {
 
     fn is_alive(&mut self, now: Time, peer: NodeId) -> bool {
         let Some(watch) = self.peers.get_mut(&peer) else { return false };
-        // Cap the gap, because a longer one means that this host was paused and sent no pings.
+        // Cap the time since the last check, because a longer gap means that this host was paused and sent no pings.
         let gap = now.since(watch.updated_at).0.min(self.silence_max.0 / 2);
         *watch = PeerSilence { silence: Micros(watch.silence.0 + gap), updated_at: now };
         watch.silence <= self.silence_max

@@ -20,7 +20,7 @@ pub use transport::{Arrival, FRAME_BYTES_MAX, Transport};
 
 pub use crate::api::storage_error::StorageError;
 
-/// Everything that a host needs from outside.
+/// The pluggable components that a host runs on: storage, transport, failure detector and clock.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Parts<S, T, D, C> {

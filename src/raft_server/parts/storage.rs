@@ -96,7 +96,7 @@ pub trait SnapshotReader: 'static {
     fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, StorageError>>;
 }
 
-/// The entries of one call of [`Storage::spill`].
+/// Log entries that one call of [`Storage::spill`] moved out of memory, and that can be read back.
 pub trait Spill: 'static {
     /// Returns the spilled entry at `from`, and about a megabyte of the entries after it.
     fn read(

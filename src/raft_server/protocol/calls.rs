@@ -10,7 +10,7 @@ use sunstar_base::GroupId;
 use super::export::ImportRequest;
 use super::machine::Machine;
 use super::output::OutputSender;
-use super::roster::Change;
+use super::roster::MembershipChange;
 use crate::api::config::GroupConfig;
 use crate::api::error::{Error, Reason};
 use crate::api::events::Event;
@@ -24,7 +24,7 @@ pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, Error>)>;
 /// The requests of one event-loop turn.
 #[derive(Default)]
 pub(crate) struct RequestBatch {
-    pub list: Vec<Request>,
+    pub requests: Vec<Request>,
     /// The requests' commands, concatenated. Copying frees a caller's vector at once, so its next command reuses the
     /// memory.
     pub commands: Vec<u8>,
@@ -32,7 +32,7 @@ pub(crate) struct RequestBatch {
 
 /// A caller's request to the host, or to one of the host's groups.
 pub(crate) enum Request {
-    Call(GroupId, Call),
+    ForGroup(GroupId, Call),
     Start(Box<StartRequest>, Callback<()>),
     Delete { group: GroupId, keeps_tombstone: bool, done: Callback<()> },
     Import(Box<ImportRequest>, Callback<()>),
@@ -51,17 +51,17 @@ pub(crate) struct StartRequest {
 pub(crate) enum Call {
     /// A command in [`RequestBatch::commands`], answered with its output.
     Submit(Range<usize>, OutputSender),
-    /// A command, answered once its place in the order is certain.
+    /// A command that is answered as soon as its position in the execution order is final, without its output.
     Enqueue(Range<usize>, Callback<()>),
     ReadBarrier(Callback<()>),
     /// Waits like a read barrier, but without a timeout.
     AwaitReady(Callback<()>),
     /// A membership or leader change, optionally conditional on the expected current members.
-    Reconfigure(Box<Change>, Option<Box<Members>>, Callback<()>),
+    Reconfigure(Box<MembershipChange>, Option<Box<Members>>, Callback<()>),
     Export(ExportRequest),
     Metrics(Callback<Metrics>),
     Subscribe(mpsc::Sender<Event>),
-    Snapshot(Callback<()>),
+    TakeSnapshot(Callback<()>),
     Status(Callback<Status>),
     Stop(Callback<()>),
     /// Waits until the server has stopped.
@@ -78,7 +78,7 @@ pub(crate) struct ExportRequest {
 impl Request {
     pub(crate) fn fail(self, error: Error) {
         match self {
-            Self::Call(_, call) => call.fail(error),
+            Self::ForGroup(_, call) => call.fail(error),
             Self::Start(_, done)
             | Self::Delete { done, .. }
             | Self::Import(_, done)
@@ -103,7 +103,7 @@ impl Call {
             | Self::AwaitReady(done)
             | Self::Reconfigure(.., done)
             | Self::Export(ExportRequest { done, .. })
-            | Self::Snapshot(done) => done(Err(error)),
+            | Self::TakeSnapshot(done) => done(Err(error)),
         }
     }
 }

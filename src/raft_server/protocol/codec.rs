@@ -23,7 +23,7 @@ impl From<Malformed> for Reason {
     }
 }
 
-/// The version of frames, and of the headers of plain snapshots.
+/// The format version of frames, and of snapshot headers that do not need the newer `body_kind` field.
 pub(crate) const VERSION: u8 = 1;
 
 /// Appends encoded fields to a buffer.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::jobs::{ActiveTransfers, Job};
-use super::journal::Journal;
+use super::journal::LogWriteQueue;
 use super::outbox::Outbox;
 use super::peers::Peers;
 use crate::api::config::HostConfig;
@@ -31,20 +31,20 @@ pub(crate) struct Context {
     pub heartbeat_interval: Micros,
     pub request_timeout: Micros,
     /// The number of completed event-loop turns.
-    pub turn: u64,
+    pub turn_count: u64,
     /// The monotonic time at the start of this event-loop turn.
     pub now: Time,
     pub wall_time: WallTime,
     pub random: fastrand::Rng,
     pub peers: Peers,
     pub outbox: Outbox,
-    pub journal: Journal,
+    pub journal: LogWriteQueue,
     /// Jobs that the driver has not taken yet.
     pub jobs: Vec<(GroupId, Job)>,
     pub transfers: ActiveTransfers,
     pub group_count: usize,
     /// Why the last join request was vetoed. No caller receives that error, so it is logged at the next join request.
-    pub vetoed_joiner: Rc<Cell<Option<String>>>,
+    pub last_join_veto: Rc<Cell<Option<String>>>,
     /// The time until which `warn_throttled` logs nothing.
     next_warning_at: Time,
     stopwatch: Stopwatch,
@@ -67,16 +67,16 @@ impl Context {
             election_timeout: config.election_timeout.into(),
             heartbeat_interval: config.heartbeat_interval.into(),
             request_timeout: config.request_timeout.into(),
-            turn: 0,
+            turn_count: 0,
             now: Time(0),
             wall_time: WallTime(0),
             peers: Peers::new(&config, detector),
             outbox: Outbox::new(&config, random.u64(..)),
-            journal: Journal::default(),
+            journal: LogWriteQueue::default(),
             jobs: Vec::new(),
             transfers: ActiveTransfers::default(),
             group_count: 0,
-            vetoed_joiner: Rc::default(),
+            last_join_veto: Rc::default(),
             next_warning_at: Time(0),
             stopwatch,
             address_validator,
@@ -102,8 +102,8 @@ impl Context {
             log_write_time: self.journal.write_time.into(),
             sent_bytes: self.sent_bytes,
             received_bytes: self.received_bytes,
-            is_disk_full: self.journal.is_full(),
-            is_disk_stalled: self.journal.is_slow(),
+            is_disk_full: self.journal.is_disk_full(),
+            is_disk_stalled: self.journal.is_disk_slow(),
         }
     }
 
@@ -120,7 +120,7 @@ impl Context {
         self.now + self.request_timeout
     }
 
-    pub(super) fn after_timeouts(&self, count: u64) -> Time {
+    pub(super) fn after_election_timeouts(&self, count: u64) -> Time {
         self.now + Micros(self.election_timeout.0 * count)
     }
 

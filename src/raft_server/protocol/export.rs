@@ -11,16 +11,16 @@ use crate::api::config::InitialConfig;
 /// The part of an export that precedes the state machine's records.
 pub(crate) struct ExportPreamble {
     /// The number of commands applied to the exported state.
-    pub commands: u64,
-    pub time: WallTime,
+    pub applied_count: u64,
+    pub log_time: WallTime,
     /// The timestamps and payloads of logged entries that are not yet applied to the exported state.
-    pub unapplied: Vec<(WallTime, Vec<u8>)>,
+    pub unapplied_entries: Vec<(WallTime, Vec<u8>)>,
 }
 
 /// A request to create a new group from exported state.
 pub(crate) struct ImportRequest {
     pub group: GroupId,
-    pub founding: InitialConfig,
+    pub initial_config: InitialConfig,
     pub preamble: ExportPreamble,
     /// The state's chunks, terminated by an empty one. If the channel closes earlier, the import was cancelled.
     pub chunks: mpsc::Receiver<Vec<u8>>,
@@ -29,10 +29,10 @@ pub(crate) struct ImportRequest {
 impl ExportPreamble {
     pub(super) fn into_parts(self) -> Vec<Vec<u8>> {
         let mut head = Vec::new();
-        head.put_u64(self.commands);
-        head.put_u64(self.time.0);
-        head.put_u32(length_u32(self.unapplied.len()));
-        let unapplied = self.unapplied.into_iter();
+        head.put_u64(self.applied_count);
+        head.put_u64(self.log_time.0);
+        head.put_u32(length_u32(self.unapplied_entries.len()));
+        let unapplied = self.unapplied_entries.into_iter();
         let entries =
             unapplied.map(|(time, payload)| [&time.0.to_le_bytes(), &payload[..]].concat());
         std::iter::once(head).chain(entries).collect()
@@ -41,8 +41,8 @@ impl ExportPreamble {
     /// Decodes an export's header. Also returns the number of entries that follow, for [`Self::push_entry`].
     pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
-        let (commands, time) = (reader.u64()?, WallTime(reader.u64()?));
-        Ok((Self { commands, time, unapplied: Vec::new() }, reader.u32()?))
+        let (applied_count, log_time) = (reader.u64()?, WallTime(reader.u64()?));
+        Ok((Self { applied_count, log_time, unapplied_entries: Vec::new() }, reader.u32()?))
     }
 
     pub(crate) fn push_entry(&mut self, part: &[u8]) -> Result<(), Malformed> {
@@ -51,7 +51,7 @@ impl ExportPreamble {
         let Payload::Commands(_) = Payload::decode(reader.0)? else {
             return Err(Malformed::Invalid("kind of entry"));
         };
-        self.unapplied.push((time, reader.0.to_vec()));
+        self.unapplied_entries.push((time, reader.0.to_vec()));
         Ok(())
     }
 }

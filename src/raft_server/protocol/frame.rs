@@ -5,7 +5,7 @@ use sunstar_raft::Message;
 
 use super::codec::{Malformed, PutFields, Reader, VERSION, length_u32};
 use super::payload::ProposalId;
-use super::roster::{FoundingRecord, Roster, decode_founding, encode_founding};
+use super::roster::{FoundingRecord, Roster, decode_initial_config, encode_initial_config};
 use crate::api::config::InitialConfig;
 use crate::api::error::Reason;
 use crate::api::members::Members;
@@ -42,7 +42,7 @@ pub(crate) enum HostMsg<'a> {
     GroupInfo(Box<GroupInfo>),
     /// No server of this group runs on the sender.
     NotRunning,
-    /// A message between two members of the group with this identity.
+    /// A message between two members of a group. `identity` is the random ID chosen when the group was created.
     Group {
         identity: u64,
         body: GroupMsg<'a>,
@@ -61,30 +61,30 @@ pub(crate) struct PingInfo {
 /// The conditions that make a host a poor leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostHealth {
-    pub is_full: bool,
+    pub is_disk_full: bool,
     /// Whether a write of the host's log has stalled recently.
-    pub is_slow: bool,
+    pub is_disk_slow: bool,
     /// The peers that do not respond to the host.
-    pub unreachable: Vec<NodeId>,
+    pub unreachable_peers: Vec<NodeId>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fragment<'a> {
-    /// The sender's number for the whole message.
+    /// The ID that the sender gave to the message that this fragment is part of.
     pub message_id: u64,
     pub length: usize,
     pub offset: usize,
     pub bytes: &'a [u8],
 }
 
-/// A member's view of its group, sent in response to discovery.
+/// A member's description of its group (creation settings and membership), sent to a host that looks for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupInfo {
     pub founding: FoundingRecord,
     pub roster: Roster,
     /// Whether the group may have held an election.
     pub may_have_voted: bool,
-    /// Whether every lane has the requested voters, and a leader that the sender follows.
+    /// Whether no membership change is pending: every lane has the requested voters, and a leader that the sender follows.
     pub has_converged: bool,
 }
 
@@ -94,12 +94,14 @@ pub(crate) enum GroupMsg<'a> {
         lane: u16,
         message: Message,
     },
-    /// Asks the lane's leader to advance the lane to `stamp`, which the sender's merge is waiting for.
+    /// Asks the lane's leader to log an entry with timestamp `timestamp` or later, so that the sender can order the other
+    /// lanes' entries up to that time.
     AdvanceLane {
         lane: u16,
-        stamp: WallTime,
+        timestamp: WallTime,
     },
-    /// The lane's leader offers a snapshot that ends at `lane_index` in the lane, and at `merged_index` in the merge.
+    /// The lane's leader offers a snapshot that ends at `lane_index` in the lane's log, and at `merged_index` in the
+    /// merged order of all lanes.
     SnapshotOffer {
         lane: u16,
         lane_index: Index,
@@ -121,7 +123,7 @@ pub(crate) enum GroupMsg<'a> {
         transfer_id: u64,
         chunks: u64,
     },
-    /// Answers a repeated fetch whose chunk is still being read or in flight.
+    /// Answers a repeated request for a snapshot chunk that is still being read or in flight.
     ChunkPending {
         transfer_id: u64,
     },
@@ -210,7 +212,7 @@ impl<'a> HostMsg<'a> {
                 out.extend_from_slice(piece.bytes);
             }
             Self::Discover { join } => out.push((*join).into()),
-            Self::Uninitialized(Some(founding)) => encode_founding(founding, out),
+            Self::Uninitialized(Some(founding)) => encode_initial_config(founding, out),
             Self::GroupInfo(description) => {
                 description.founding.encode(out);
                 description.roster.encode(out);
@@ -256,7 +258,7 @@ impl<'a> HostMsg<'a> {
             }),
             KIND_DISCOVER => Self::Discover { join: body.read_bool()? },
             KIND_UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
-            KIND_UNINITIALIZED => Self::Uninitialized(Some(decode_founding(&mut body)?)),
+            KIND_UNINITIALIZED => Self::Uninitialized(Some(decode_initial_config(&mut body)?)),
             KIND_GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
                 founding: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
@@ -274,12 +276,12 @@ impl<'a> HostMsg<'a> {
 
 impl PingInfo {
     fn encode(&self, out: &mut Vec<u8>) {
-        let HostHealth { is_full, is_slow, unreachable } = &self.health;
+        let HostHealth { is_disk_full, is_disk_slow, unreachable_peers } = &self.health;
         out.put_u64(self.sequence);
         out.put_u64(self.wall_time.0);
-        out.extend([*is_full, *is_slow].map(u8::from));
-        out.put_u32(length_u32(unreachable.len()));
-        for node in unreachable {
+        out.extend([*is_disk_full, *is_disk_slow].map(u8::from));
+        out.put_u32(length_u32(unreachable_peers.len()));
+        for node in unreachable_peers {
             out.put_u64(node.0);
         }
     }
@@ -289,9 +291,14 @@ impl PingInfo {
             return Ok(None);
         }
         let (sequence, wall_time) = (body.u64()?, WallTime(body.u64()?));
-        let (is_full, is_slow) = (body.read_bool()?, body.read_bool()?);
-        let unreachable = (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
-        Ok(Some(Self { sequence, wall_time, health: HostHealth { is_full, is_slow, unreachable } }))
+        let (is_disk_full, is_disk_slow) = (body.read_bool()?, body.read_bool()?);
+        let unreachable_peers =
+            (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
+        Ok(Some(Self {
+            sequence,
+            wall_time,
+            health: HostHealth { is_disk_full, is_disk_slow, unreachable_peers },
+        }))
     }
 }
 
@@ -302,9 +309,9 @@ impl<'a> GroupMsg<'a> {
                 out.put_u16(*lane);
                 message.encode(out);
             }
-            Self::AdvanceLane { lane, stamp } => {
+            Self::AdvanceLane { lane, timestamp } => {
                 out.put_u16(*lane);
-                out.put_u64(stamp.0);
+                out.put_u64(timestamp.0);
             }
             Self::SnapshotOffer { lane, lane_index, merged_index } => {
                 out.put_u16(*lane);
@@ -341,7 +348,7 @@ impl<'a> GroupMsg<'a> {
                 message: Message::decode(body.0).map_err(|_| Malformed::Invalid("Raft message"))?,
             },
             KIND_ADVANCE_LANE => {
-                Self::AdvanceLane { lane: body.u16()?, stamp: WallTime(body.u64()?) }
+                Self::AdvanceLane { lane: body.u16()?, timestamp: WallTime(body.u64()?) }
             }
             KIND_SNAPSHOT_OFFER => Self::SnapshotOffer {
                 lane: body.u16()?,

@@ -24,16 +24,16 @@ const PIPE_CAPACITY: usize = 2;
 
 /// A background job, which yields the corresponding [`JobResult`]. A cancelled job fails with [`Reason::Stopped`].
 pub(crate) enum Job {
-    /// Reads the header of the group's snapshot, and its logs. Restores the machine, if one is given.
-    Load(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),
-    Save(Box<SnapshotHeader>, Box<dyn RecordSource>, CancelToken),
+    /// Loads the group's snapshot header and logs. Also restores the snapshot into the state machine, if given.
+    LoadGroup(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),
+    SaveSnapshot(Box<SnapshotHeader>, Box<dyn RecordSource>, CancelToken),
     /// Restores the machine from received chunks, and stores the snapshot (only its header for an on-disk machine).
     ReceiveSnapshot(Box<SnapshotHeader>, (Rc<dyn Machine>, SnapshotId), Pipe),
-    /// Reads a snapshot into the pipe: the one given, or else the stored one.
+    /// Streams a snapshot's chunks into the `Pipe` for sending: the given snapshot, or else the stored one.
     SendSnapshot(Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>, Pipe),
     /// Streams an export to its caller: the given leading parts, then the state's records.
     Export(ExportRequest, Vec<Vec<u8>>, Box<dyn RecordSource>, CancelToken),
-    /// Stores the header and a caller's chunks as the group's snapshot. Yields a `Save` result.
+    /// Stores the header and the imported chunks as the group's snapshot, with the same result as saving a snapshot.
     Import(Box<SnapshotHeader>, mpsc::Receiver<Vec<u8>>),
     RemoveSnapshot,
     /// Moves log entries of the lane with the given index from memory to disk.
@@ -53,7 +53,7 @@ pub(crate) enum JobResult {
     SendSnapshot(Result<(), Reason>),
     Export,
     RemoveSnapshot(Result<(), Reason>),
-    /// A lane's spilled entries, or `None` if they must stay in memory.
+    /// A handle to a lane's entries that were moved to disk, or `None` if they must stay in memory.
     SpillEntries(usize, Option<Box<dyn Spill>>),
     /// The spilled entries read for a follower. Empty if the read failed.
     ReadSpill(usize, EntriesRequest, Vec<Entry>),

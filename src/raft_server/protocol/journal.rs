@@ -21,21 +21,21 @@ const FULL_DISK_RESERVE_BYTES: usize = 4 << 20;
 const WRITE_OVERHEAD_BYTES: usize = 4 << 10;
 
 /// An action that a group performs once all records staged before it are durable.
-pub(super) enum AfterWrite {
+pub(super) enum PostWriteAction {
     /// Sends a lane's votes and acknowledgements, and reports its last entry as persisted.
     LanePersisted { lane: u16, messages: Vec<Message>, last_entry: Option<(Term, Index)> },
-    /// Continues the group's startup or shutdown.
+    /// Reports a completed log flush to the group, whose startup or shutdown is waiting for it.
     Flushed,
 }
 
 #[derive(Default)]
-pub(super) struct Journal {
+pub(super) struct LogWriteQueue {
     staged_records: Vec<(GroupId, Record)>,
     /// The actions that wait for the staged records to become durable.
-    staged_actions: Vec<(GroupId, AfterWrite)>,
+    staged_actions: Vec<(GroupId, PostWriteAction)>,
     /// The actions that wait for the write in flight. `None` if no write is in flight.
-    in_flight_actions: Option<Vec<(GroupId, AfterWrite)>>,
-    ready_actions: VecDeque<(GroupId, AfterWrite)>,
+    in_flight_actions: Option<Vec<(GroupId, PostWriteAction)>>,
+    ready_actions: VecDeque<(GroupId, PostWriteAction)>,
     staged_bytes: usize,
     write_started_at: Time,
     stall_timer_start: Time,
@@ -49,7 +49,7 @@ pub(super) struct Journal {
     pub write_time: Micros,
 }
 
-impl Journal {
+impl LogWriteQueue {
     pub(super) fn stage(&mut self, log: GroupId, record: Record) {
         if let Record::Entry(entry) = &record {
             self.staged_bytes += entry.cost();
@@ -72,7 +72,7 @@ impl Journal {
     }
 
     /// Queues an action for when all records staged so far are durable. [`Self::take_ready`] returns actions in order.
-    pub(super) fn when_durable(&mut self, group: GroupId, action: AfterWrite) {
+    pub(super) fn when_durable(&mut self, group: GroupId, action: PostWriteAction) {
         if !self.staged_records.is_empty() {
             self.staged_actions.push((group, action));
         } else if let Some(after_write) = &mut self.in_flight_actions {
@@ -121,11 +121,11 @@ impl Journal {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(super) fn is_disk_full(&self) -> bool {
         self.reserve_bytes_used.is_some()
     }
 
-    pub(super) fn is_slow(&self) -> bool {
+    pub(super) fn is_disk_slow(&self) -> bool {
         self.slow_until.is_some()
     }
 
@@ -142,14 +142,14 @@ impl Journal {
             || self.reserve_bytes_used >= Some(FULL_DISK_RESERVE_BYTES)
         {
             Fitness::Saturated
-        } else if self.is_full() || self.is_slow() {
+        } else if self.is_disk_full() || self.is_disk_slow() {
             Fitness::Unfit
         } else {
             Fitness::Fit
         }
     }
 
-    pub(super) fn take_ready(&mut self) -> Option<(GroupId, AfterWrite)> {
+    pub(super) fn take_ready(&mut self) -> Option<(GroupId, PostWriteAction)> {
         self.ready_actions.pop_front()
     }
 }

@@ -42,7 +42,7 @@ pub(super) enum DedupKey {
 
 /// An encoded message that waits for the send window.
 pub(super) struct QueuedMessage {
-    pub number: u64,
+    pub message_id: u64,
     pub queue: QueueId,
     pub dedup_key: Option<DedupKey>,
     pub bytes: Vec<u8>,
@@ -52,7 +52,7 @@ pub(super) struct QueuedMessage {
 pub(super) struct MessageSlice(Rc<QueuedMessage>, Range<usize>);
 
 struct SentPing {
-    number: u64,
+    sequence: u64,
     sent_at: Time,
     /// The link's total bytes sent at the time of this ping.
     sent_bytes: u64,
@@ -124,7 +124,7 @@ impl Link {
         self.queues.entry(message.queue).or_default().push_back(MessageSlice(message, 0..length));
     }
 
-    /// Takes the next slice that the send window allows, and counts it as sent.
+    /// Takes the next message or message fragment that the send window allows, and counts it as sent.
     pub(super) fn next_slice(&mut self) -> Option<MessageSlice> {
         if self.sent_bytes - self.acked_bytes >= self.send_window.bytes() {
             return None;
@@ -156,8 +156,8 @@ impl Link {
         self.sent_bytes - self.bytes_at_last_ping >= self.send_window.bytes() / 2
     }
 
-    /// Records a ping that follows all bytes sent so far, and shares its frame with `fragment`, if any.
-    pub(super) fn record_ping(&mut self, now: Time, number: u64, fragment: Option<MessageSlice>) {
+    /// Records a sent ping, whose pong will acknowledge all bytes sent so far. `fragment` is sent in the same frame.
+    pub(super) fn record_ping(&mut self, now: Time, sequence: u64, fragment: Option<MessageSlice>) {
         if self.pending_pings.len() >= PENDING_PINGS_MAX
             && let Some(oldest) = self.pending_pings.iter().position(|mark| mark.fragment.is_none())
         {
@@ -166,13 +166,13 @@ impl Link {
         self.bytes_at_last_ping = self.sent_bytes;
         let bytes_in_flight = self.sent_bytes - self.acked_bytes;
         let sent_bytes = self.sent_bytes;
-        let ping = SentPing { number, sent_at: now, sent_bytes, bytes_in_flight, fragment };
+        let ping = SentPing { sequence, sent_at: now, sent_bytes, bytes_in_flight, fragment };
         self.pending_pings.push_back(ping);
     }
 
     /// Handles the pong for ping `number`, which acknowledges all bytes sent before that ping.
     pub(super) fn acknowledge(&mut self, now: Time, number: u64) {
-        let Some(at) = self.pending_pings.iter().position(|mark| mark.number == number) else {
+        let Some(at) = self.pending_pings.iter().position(|mark| mark.sequence == number) else {
             return;
         };
         self.lost_fragments.extend(self.pending_pings.drain(..at).filter_map(|mark| mark.fragment));
@@ -203,7 +203,7 @@ impl MessageSlice {
     pub(super) fn as_fragment(&self) -> Fragment<'_> {
         let Self(message, range) = self;
         Fragment {
-            message_id: message.number,
+            message_id: message.message_id,
             length: message.bytes.len(),
             offset: range.start,
             bytes: &message.bytes[range.clone()],

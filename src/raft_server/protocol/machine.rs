@@ -37,7 +37,7 @@ pub(crate) trait RecordSource {
     fn close(&mut self) -> MaybeAsync<'_, ()>;
 }
 
-/// Makes a new state from the records of a snapshot.
+/// Rebuilds a state machine's state from the records of a snapshot.
 pub(crate) trait RecordSink {
     fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()>;
     /// Finishes restoring a state with `commands` applied commands. An on-disk machine switches to that state now.

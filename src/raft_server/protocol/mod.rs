@@ -95,15 +95,15 @@ impl Protocol {
         (self.context.outbox.now, self.context.outbox.pulse.wall_time) = (now, wall);
     }
 
-    pub(crate) fn take_requests(&mut self, RequestBatch { list, commands }: &mut RequestBatch) {
-        list.drain(..).for_each(|request| self.handle_request(request, commands));
+    pub(crate) fn take_requests(&mut self, RequestBatch { requests, commands }: &mut RequestBatch) {
+        requests.drain(..).for_each(|request| self.handle_request(request, commands));
         commands.clear();
         commands.shrink_to(COMMAND_BUFFER_BYTES);
     }
 
     fn handle_request(&mut self, request: Request, commands: &[u8]) {
         match request {
-            Request::Call(id, call) => match self.groups.get_mut(&id) {
+            Request::ForGroup(id, call) => match self.groups.get_mut(&id) {
                 Some(group) => {
                     group.handle_call(&mut self.context, call, commands);
                     self.dirty_groups.insert(id);
@@ -186,7 +186,7 @@ impl Protocol {
                 self.dirty_groups.insert(id);
             }
         }
-        // Advance the groups with snapshot transfers, because their jobs may have filled or drained a pipe.
+        // Poll the groups that transfer snapshots, because their background jobs may have produced or consumed chunks.
         self.dirty_groups.extend(self.context.transfers.groups());
         loop {
             while let Some((id, action)) = self.context.journal.take_ready() {
@@ -198,7 +198,7 @@ impl Protocol {
             let Some(id) = self.dirty_groups.pop_first() else { break };
             self.advance_group(id);
         }
-        self.context.turn += 1;
+        self.context.turn_count += 1;
     }
 
     /// Takes the records for the next log write, unless a write is already in flight.
@@ -230,7 +230,7 @@ impl Protocol {
         let Context { now, journal, peers, election_timeout, heartbeat_interval, .. } =
             &self.context;
         // Poll while the disk is full, because the storage does not wake the host when space is free again.
-        let poll_at = if journal.is_full() { *now + *heartbeat_interval } else { NEVER };
+        let poll_at = if journal.is_disk_full() { *now + *heartbeat_interval } else { NEVER };
         groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(poll_at)
     }
 
@@ -363,11 +363,12 @@ impl Protocol {
     fn update_disk_health(&mut self, is_full: bool) {
         let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
         journal.update_health(*now, *election_timeout, is_full);
-        let (health, is_slow, node) = (&mut outbox.pulse.health, journal.is_slow(), config.node);
-        if (health.is_full, health.is_slow) == (is_full, is_slow) {
+        let (health, is_slow, node) =
+            (&mut outbox.pulse.health, journal.is_disk_slow(), config.node);
+        if (health.is_disk_full, health.is_disk_slow) == (is_full, is_slow) {
             return;
         }
-        (health.is_full, health.is_slow) = (is_full, is_slow);
+        (health.is_disk_full, health.is_disk_slow) = (is_full, is_slow);
         match (is_full, is_slow) {
             (true, _) => tracing::warn!(%node, "the disk is full: commands are refused"),
             (_, true) => tracing::warn!(%node, "a write of the log has stalled: check the disk"),
@@ -378,7 +379,7 @@ impl Protocol {
 
     fn poll_peers(&mut self) {
         let Context { now, election_timeout, peers, outbox, .. } = &mut self.context;
-        if peers.is_refresh_due(*now) {
+        if peers.is_keep_alive_due(*now) {
             self.reassembler.expire(*now - Micros(REASSEMBLY_TIMEOUT_FACTOR * election_timeout.0));
             outbox.retain_links(|node| peers.address(node).is_some());
             for group in self.groups.values() {
@@ -396,10 +397,10 @@ impl Protocol {
 
     fn dispatch_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
-            self.context.outbox.pulse.health.unreachable =
+            self.context.outbox.pulse.health.unreachable_peers =
                 self.context.peers.unreachable_nodes().collect();
             if let PeerEvent::Down(node) = event {
-                self.context.outbox.reset(node);
+                self.context.outbox.reset_link(node);
             }
             self.for_each_group(|group, context| group.on_peer_event(context, event));
         }

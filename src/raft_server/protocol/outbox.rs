@@ -37,7 +37,7 @@ struct FrameBuffers {
     node: NodeId,
     address: Address,
     boot_id: u64,
-    /// The frames that still accept messages.
+    /// The outgoing frame that is being filled with messages, for each recipient.
     open_frames: BTreeMap<Recipient, Vec<u8>>,
     full_frames: Vec<(Recipient, Vec<u8>)>,
 }
@@ -76,7 +76,12 @@ impl Outbox {
         if !link.try_send_now(frame.len() - start) {
             self.pulse.sequence += 1;
             let bytes = frame.split_off(start);
-            link.enqueue(QueuedMessage { number: self.pulse.sequence, queue, dedup_key, bytes });
+            link.enqueue(QueuedMessage {
+                message_id: self.pulse.sequence,
+                queue,
+                dedup_key,
+                bytes,
+            });
             frame.shrink_to(2 * start);
         }
     }
@@ -109,7 +114,7 @@ impl Outbox {
     }
 
     /// Drops the queued messages for a peer that is down. Raft resynchronizes the peer when it is back.
-    pub(super) fn reset(&mut self, node: NodeId) {
+    pub(super) fn reset_link(&mut self, node: NodeId) {
         self.links.entry(node).and_modify(|link| *link = Link::new(self.election_timeout));
     }
 

@@ -11,7 +11,7 @@ pub(crate) trait OutputSlot {
     fn fill(&self, output: Result<&mut dyn Any, Error>);
 }
 
-/// Delivers one command's output exactly once. Shares the caller's cell, which saves allocating a callback.
+/// Delivers one command's output exactly once. Writes into the caller's result slot, to avoid boxing a callback.
 pub(crate) struct OutputSender(Option<Rc<dyn OutputSlot>>);
 
 impl OutputSender {

@@ -3,7 +3,7 @@
 //! An empty payload only advances its lane's timestamp.
 
 use super::codec::{Malformed, PutFields, Reader};
-use super::roster::Change;
+use super::roster::MembershipChange;
 use crate::api::members::Members;
 
 const KIND_COMMANDS: u8 = 1;
@@ -24,7 +24,7 @@ pub(super) struct PayloadBuf(Vec<u8>);
 
 pub(super) enum Payload<'a> {
     Commands(CommandIter<'a>),
-    Change(Change),
+    MembershipChange(MembershipChange),
 }
 
 /// The commands of an entry. All their lengths were checked, so that an entry is never applied in part.
@@ -37,7 +37,7 @@ impl PayloadBuf {
         Self(bytes)
     }
 
-    pub(super) fn from_change(change: &Change, expected: Option<&Members>) -> Self {
+    pub(super) fn from_change(change: &MembershipChange, expected: Option<&Members>) -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
         bytes[0] = KIND_CHANGE;
         change.encode(&mut bytes);
@@ -93,22 +93,22 @@ impl<'a> Payload<'a> {
                 }
                 Ok(Self::Commands(CommandIter(reader)))
             }
-            KIND_CHANGE => Change::decode(&mut reader).map(Self::Change),
+            KIND_CHANGE => MembershipChange::decode(&mut reader).map(Self::MembershipChange),
             _ => Err(Malformed::Invalid("kind of entry")),
         }
     }
 
     /// Decodes the membership or leader change in a payload, if any, without parsing commands.
-    pub(super) fn decode_change(payload: &[u8]) -> Option<Change> {
+    pub(super) fn decode_change(payload: &[u8]) -> Option<MembershipChange> {
         Self::decode_request(payload).map(|(change, _)| change)
     }
 
     /// Decodes a membership or leader change and its expected current members, which only the leader checks, before
     /// appending.
-    pub(super) fn decode_request(payload: &[u8]) -> Option<(Change, Option<Members>)> {
+    pub(super) fn decode_request(payload: &[u8]) -> Option<(MembershipChange, Option<Members>)> {
         let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_CHANGE)?;
         let mut reader = Reader(body);
-        Some((Change::decode(&mut reader).ok()?, reader.read_members().ok()))
+        Some((MembershipChange::decode(&mut reader).ok()?, reader.read_members().ok()))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
 /// How often the peer list is refreshed from the groups' members, in election timeouts. A peer is kept twice as long.
-const REFRESH_ELECTION_TIMEOUTS: u64 = 10;
+const TIMEOUTS_PER_KEEP_ALIVE: u64 = 10;
 
 /// A change in a peer's liveness, delivered to all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum PeerEvent {
         boot_id: u64,
     },
     Down(NodeId),
-    /// Frames may be lost, although the peer still counts as alive.
+    /// The connection to the peer broke, so frames may be lost, but the peer still counts as alive.
     ConnectionReset(NodeId),
 }
 
@@ -37,8 +37,8 @@ pub(super) struct Peers {
     events: Vec<PeerEvent>,
     /// The peers to ping immediately, because they are new or have just restarted.
     urgent_pings: Vec<NodeId>,
-    ping_at: Time,
-    refresh_at: Time,
+    next_ping_at: Time,
+    next_keep_alive_at: Time,
     /// The peers that have been down for an election timeout.
     long_down_nodes: Vec<NodeId>,
     /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must re-evaluate their lanes.
@@ -70,8 +70,8 @@ impl Peers {
             by_node: BTreeMap::new(),
             events: Vec::new(),
             urgent_pings: Vec::new(),
-            ping_at: Time(0),
-            refresh_at: Time(0),
+            next_ping_at: Time(0),
+            next_keep_alive_at: Time(0),
             long_down_nodes: Vec::new(),
             health_changed: false,
         }
@@ -147,7 +147,7 @@ impl Peers {
             peer.grace_until = now + self.election_timeout;
             self.urgent_pings.push(node);
         }
-        peer.retained_until = now + Micros(2 * REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
+        peer.retained_until = now + Micros(2 * TIMEOUTS_PER_KEEP_ALIVE * self.election_timeout.0);
     }
 
     /// Records a received frame. Returns whether its sender is the peer that it claims to be.
@@ -195,11 +195,12 @@ impl Peers {
         }
     }
 
-    /// Whether the groups should now call [`keep_alive`](Self::keep_alive) for their members.
-    pub(super) fn is_refresh_due(&mut self, now: Time) -> bool {
-        let is_due = now >= self.refresh_at;
+    /// Whether it is time for the groups to call [`keep_alive`](Self::keep_alive), so that their members stay peers.
+    pub(super) fn is_keep_alive_due(&mut self, now: Time) -> bool {
+        let is_due = now >= self.next_keep_alive_at;
         if is_due {
-            self.refresh_at = now + Micros(REFRESH_ELECTION_TIMEOUTS * self.election_timeout.0);
+            self.next_keep_alive_at =
+                now + Micros(TIMEOUTS_PER_KEEP_ALIVE * self.election_timeout.0);
         }
         is_due
     }
@@ -207,10 +208,10 @@ impl Peers {
     /// Re-evaluates the liveness of all peers if due, and returns the peers to ping.
     pub(super) fn take_pings(&mut self, now: Time) -> Vec<NodeId> {
         let urgent = std::mem::take(&mut self.urgent_pings);
-        if now < self.ping_at {
+        if now < self.next_ping_at {
             return urgent;
         }
-        self.ping_at = now + self.ping_interval;
+        self.next_ping_at = now + self.ping_interval;
         let is_over = |peer: &Peer| peer.retained_until.max(peer.remembered_until) <= now;
         for (node, peer) in self.by_node.extract_if(.., |_, peer| is_over(peer)) {
             self.detector.forget(node);
@@ -236,7 +237,7 @@ impl Peers {
     pub(super) fn deadline(&self) -> Time {
         match (self.urgent_pings.is_empty(), self.by_node.is_empty()) {
             (false, _) => Time(0),
-            (true, false) => self.ping_at,
+            (true, false) => self.next_ping_at,
             (true, true) => NEVER,
         }
     }

@@ -14,37 +14,37 @@ use crate::api::machine::MemberChange;
 use crate::api::members::{Address, Members};
 use crate::api::validation::check_member;
 
-/// The incarnation that every member is given. With a listed incarnation, Raft lets an empty learner finish recovery
-/// without a response from every voter, as it must to replace a dead voter. Sharing one value among all disks is safe
-/// for this.
+/// The incarnation (disk ID) that every member is given. With a listed incarnation, Raft lets an empty learner finish
+/// recovery without a response from every voter, as it must to replace a dead voter. Sharing one value among all disks
+/// is safe for this.
 pub(super) const MEMBER_INCARNATION: Incarnation = Incarnation(1);
 
-/// The first membership generation of an imported group. Other groups never reach it.
+/// The first membership version of an imported group. It identifies such groups, because no others reach it.
 pub(super) const IMPORT_GENERATION: u64 = 1 << 48;
 
 /// The immutable settings that were fixed when the group was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundingRecord {
     /// A random id, so that members of two groups with the same group ID never mix their logs.
-    pub identity: u64,
+    pub unique_id: u64,
     pub config: InitialConfig,
 }
 
-/// The most recently requested members and leaders.
+/// A group's target membership and preferred lane leaders, as most recently requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Roster {
-    /// How often the roster has changed.
+    /// The membership version, which increases with each change of the members or preferred leaders.
     pub generation: u64,
     pub members: Members,
     /// The addresses of removed members that were still in some lane's Raft configuration at the last change.
     pub leavers: BTreeMap<NodeId, Address>,
-    /// The lanes whose leader was chosen by a caller.
+    /// The preferred leader of each lane for which the application has chosen one.
     pub leaders: BTreeMap<u16, NodeId>,
 }
 
 /// A membership or leader change. Evaluated when it is applied, so concurrent callers do not undo each other's changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     SetMembers(Members),
     AddVoter(NodeId, Address),
     AddLearner(NodeId, Address),
@@ -71,21 +71,21 @@ impl FoundingRecord {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64(self.identity);
-        encode_founding(&self.config, out);
+        out.put_u64(self.unique_id);
+        encode_initial_config(&self.config, out);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { identity: reader.u64()?, config: decode_founding(reader)? })
+        Ok(Self { unique_id: reader.u64()?, config: decode_initial_config(reader)? })
     }
 }
 
-pub(super) fn encode_founding(founding: &InitialConfig, out: &mut Vec<u8>) {
+pub(super) fn encode_initial_config(founding: &InitialConfig, out: &mut Vec<u8>) {
     out.put_u16(founding.lanes);
     out.put_members(&founding.members);
 }
 
-pub(super) fn decode_founding(reader: &mut Reader<'_>) -> Result<InitialConfig, Malformed> {
+pub(super) fn decode_initial_config(reader: &mut Reader<'_>) -> Result<InitialConfig, Malformed> {
     let founding = InitialConfig { lanes: reader.u16()?, members: reader.read_members()? };
     founding.check().map_err(|_| Malformed::Invalid("number of lanes"))?;
     Ok(founding)
@@ -136,7 +136,7 @@ impl Roster {
     /// for the state machine, or `None` if the members are unchanged.
     pub(super) fn apply(
         &mut self,
-        change: &Change,
+        change: &MembershipChange,
         lanes: u16,
         is_in_a_lane: impl Fn(NodeId) -> bool,
     ) -> Result<Option<MemberChange>, ConfigError> {
@@ -145,19 +145,18 @@ impl Roster {
         }
         let old = self.members.clone();
         let members = match change.clone() {
-            Change::SetMembers(members) => members,
-            Change::AddVoter(node, address) => old.with_voter(node, address),
-            Change::AddLearner(node, address) | Change::AdmitJoiner(node, address) => {
-                old.with_learner(node, address)
-            }
-            Change::Remove(node) => old.without(node),
-            Change::SetLeader(lane, _) if lane >= lanes => {
+            MembershipChange::SetMembers(members) => members,
+            MembershipChange::AddVoter(node, address) => old.with_voter(node, address),
+            MembershipChange::AddLearner(node, address)
+            | MembershipChange::AdmitJoiner(node, address) => old.with_learner(node, address),
+            MembershipChange::Remove(node) => old.without(node),
+            MembershipChange::SetLeader(lane, _) if lane >= lanes => {
                 return Err(ConfigError::NoSuchLane { lane, lanes });
             }
-            Change::SetLeader(_, node) if !old.voters.contains_key(&node) => {
+            MembershipChange::SetLeader(_, node) if !old.voters.contains_key(&node) => {
                 return Err(ConfigError::NotAVoter(node));
             }
-            Change::SetLeader(lane, node) => {
+            MembershipChange::SetLeader(lane, node) => {
                 self.leaders.insert(lane, node);
                 old
             }
@@ -172,14 +171,18 @@ impl Roster {
         Ok((old != members).then_some(MemberChange { old, new: members, version: self.generation }))
     }
 
-    pub(super) fn reflects_change(&self, change: &Change) -> bool {
+    pub(super) fn reflects_change(&self, change: &MembershipChange) -> bool {
         match change {
-            Change::SetMembers(members) => self.members == *members,
-            Change::AddVoter(node, address) => self.members.voters.get(node) == Some(address),
-            Change::AddLearner(node, address) => self.members.learners.get(node) == Some(address),
-            Change::AdmitJoiner(node, _) => self.has_member(*node),
-            Change::Remove(node) => !self.has_member(*node),
-            Change::SetLeader(lane, node) => self.leaders.get(lane) == Some(node),
+            MembershipChange::SetMembers(members) => self.members == *members,
+            MembershipChange::AddVoter(node, address) => {
+                self.members.voters.get(node) == Some(address)
+            }
+            MembershipChange::AddLearner(node, address) => {
+                self.members.learners.get(node) == Some(address)
+            }
+            MembershipChange::AdmitJoiner(node, _) => self.has_member(*node),
+            MembershipChange::Remove(node) => !self.has_member(*node),
+            MembershipChange::SetLeader(lane, node) => self.leaders.get(lane) == Some(node),
         }
     }
 
@@ -202,7 +205,7 @@ impl Roster {
     }
 }
 
-impl Change {
+impl MembershipChange {
     /// Validates the change on its own, without the current members. Only a valid change can be decoded again.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         match self {

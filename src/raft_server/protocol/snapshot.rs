@@ -17,7 +17,7 @@ use crate::parts::CHUNK_BYTES_MAX;
 const CONTINUED_FLAG: u32 = 1 << 31;
 const FRAGMENT_HEADER_BYTES: usize = 4;
 
-/// The header version that has a `contents` field. Older hosts reject it rather than misread the snapshot.
+/// The header version that has a `body_kind` field. Older hosts reject it rather than misread the snapshot.
 const VERSION_WITH_BODY_KIND: u8 = 2;
 
 /// A snapshot's first chunk: the group's metadata, such as its members, at one position in the merged order.
@@ -28,22 +28,23 @@ pub(crate) struct SnapshotHeader {
     /// The number of commands applied.
     pub commands: u64,
     pub cut: Cut,
-    pub contents: BodyKind,
+    pub body_kind: SnapshotBodyKind,
 }
 
 /// The kind of data that follows a snapshot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BodyKind {
-    /// The state's records. After a restart, an on-disk machine may be `extra_commands` ahead of the header.
+pub(crate) enum SnapshotBodyKind {
+    /// The state machine's records. After a restart, an on-disk state machine may have applied `extra_commands` more
+    /// commands than the header says.
     Records { extra_commands: u64 },
     /// No records, because an on-disk machine stores the state itself.
     StoredByMachine,
-    /// No records: this host has no copy of the group, whatever its logs contain (`group::deletion`).
+    /// An empty snapshot that marks the group as absent from this host, whatever its logs contain (`group::deletion`).
     Tombstone,
 }
 
-impl BodyKind {
-    /// State records that match the header's position: the only kind of snapshot in format version 1.
+impl SnapshotBodyKind {
+    /// A snapshot body with the state at exactly the header's log position: the only kind in format version 1.
     pub(crate) const PLAIN: Self = Self::Records { extra_commands: 0 };
 }
 
@@ -56,7 +57,7 @@ pub(crate) struct StoredSnapshot {
 
 impl StoredSnapshot {
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.header.contents == BodyKind::Tombstone
+        self.header.body_kind == SnapshotBodyKind::Tombstone
     }
 }
 
@@ -67,11 +68,11 @@ impl SnapshotHeader {
         self.roster.encode(&mut out);
         out.put_u64(self.commands);
         out.put_bytes(&self.cut.encode());
-        let (kind, extra_commands) = match self.contents {
-            BodyKind::PLAIN => return out,
-            BodyKind::Records { extra_commands } => (0, extra_commands),
-            BodyKind::StoredByMachine => (1, 0),
-            BodyKind::Tombstone => (2, 0),
+        let (kind, extra_commands) = match self.body_kind {
+            SnapshotBodyKind::PLAIN => return out,
+            SnapshotBodyKind::Records { extra_commands } => (0, extra_commands),
+            SnapshotBodyKind::StoredByMachine => (1, 0),
+            SnapshotBodyKind::Tombstone => (2, 0),
         };
         out[0] = VERSION_WITH_BODY_KIND;
         out.push(kind);
@@ -81,7 +82,7 @@ impl SnapshotHeader {
 
     /// Returns the number of commands applied to the state in the snapshot's records.
     pub(crate) fn state_command_count(&self) -> u64 {
-        let BodyKind::Records { extra_commands } = self.contents else { return 0 };
+        let SnapshotBodyKind::Records { extra_commands } = self.body_kind else { return 0 };
         self.commands.saturating_add(extra_commands)
     }
 
@@ -102,15 +103,15 @@ impl SnapshotHeader {
                 && configurations.all(|it| it.is_empty() || Configuration::decode(it).is_ok())
         };
         let cut = Cut::decode(reader.read_bytes()?).ok().filter(fits);
-        let contents = match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) }
-        {
-            (0, extra_commands) => BodyKind::Records { extra_commands },
-            (1, _) => BodyKind::StoredByMachine,
-            (2, _) => BodyKind::Tombstone,
-            _ => return Err(Malformed::Invalid("kind of contents")),
-        };
+        let body_kind =
+            match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) } {
+                (0, extra_commands) => SnapshotBodyKind::Records { extra_commands },
+                (1, _) => SnapshotBodyKind::StoredByMachine,
+                (2, _) => SnapshotBodyKind::Tombstone,
+                _ => return Err(Malformed::Invalid("kind of contents")),
+            };
         let cut = cut.ok_or(Malformed::Invalid("cut"))?;
-        Ok(Self { founding, roster, commands, cut, contents })
+        Ok(Self { founding, roster, commands, cut, body_kind })
     }
 }
 

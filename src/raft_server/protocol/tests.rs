@@ -12,8 +12,8 @@ use super::frame::{
     ChangeDenial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, SenderInfo,
 };
 use super::payload::{Payload, PayloadBuf, ProposalId};
-use super::roster::{Change, FoundingRecord, Roster};
-use super::snapshot::{BodyKind, RecordPacker, RecordUnpacker, SnapshotHeader};
+use super::roster::{FoundingRecord, MembershipChange, Roster};
+use super::snapshot::{RecordPacker, RecordUnpacker, SnapshotBodyKind, SnapshotHeader};
 use crate::api::config::InitialConfig;
 use crate::parts::CHUNK_BYTES_MAX;
 
@@ -23,7 +23,7 @@ const PROPOSAL_ID: ProposalId = ProposalId { proposer_id: 0xCD, attempt: 3 };
 
 fn founding_record() -> FoundingRecord {
     let members = "1=a,learner:2=b".parse().expect("a list");
-    FoundingRecord { identity: 0xEF, config: InitialConfig { members, lanes: 2 } }
+    FoundingRecord { unique_id: 0xEF, config: InitialConfig { members, lanes: 2 } }
 }
 
 fn sample_roster() -> Roster {
@@ -36,7 +36,7 @@ fn sample_header() -> SnapshotHeader {
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
         founding_record().first_configuration().encode();
     let (founding, roster) = (founding_record(), sample_roster());
-    SnapshotHeader { founding, roster, commands: 6, cut, contents: BodyKind::PLAIN }
+    SnapshotHeader { founding, roster, commands: 6, cut, body_kind: SnapshotBodyKind::PLAIN }
 }
 
 fn sample_messages() -> Vec<HostMsg<'static>> {
@@ -46,7 +46,7 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
         GroupMsg::Raft { lane: 1, message },
-        GroupMsg::AdvanceLane { lane: 1, stamp: WallTime(7) },
+        GroupMsg::AdvanceLane { lane: 1, timestamp: WallTime(7) },
         GroupMsg::SnapshotOffer { lane: 1, lane_index: Index(7), merged_index: Index(8) },
         GroupMsg::FetchChunk { transfer_id: 7, sequence: 8 },
         GroupMsg::Chunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
@@ -63,14 +63,14 @@ fn sample_messages() -> Vec<HostMsg<'static>> {
     plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })).collect()
 }
 
-fn sample_changes() -> [Change; 6] {
+fn sample_changes() -> [MembershipChange; 6] {
     [
-        Change::SetMembers(founding_record().config.members),
-        Change::AddVoter(NodeId(2), "b".into()),
-        Change::AddLearner(NodeId(2), "b".into()),
-        Change::AdmitJoiner(NodeId(2), "b".into()),
-        Change::Remove(NodeId(2)),
-        Change::SetLeader(1, NodeId(2)),
+        MembershipChange::SetMembers(founding_record().config.members),
+        MembershipChange::AddVoter(NodeId(2), "b".into()),
+        MembershipChange::AddLearner(NodeId(2), "b".into()),
+        MembershipChange::AdmitJoiner(NodeId(2), "b".into()),
+        MembershipChange::Remove(NodeId(2)),
+        MembershipChange::SetLeader(1, NodeId(2)),
     ]
 }
 
@@ -147,7 +147,8 @@ fn version_1_encodings_are_stable() {
 
 #[test]
 fn later_encodings_are_stable() {
-    let health = HostHealth { is_full: true, is_slow: false, unreachable: vec![NodeId(3)] };
+    let health =
+        HostHealth { is_disk_full: true, is_disk_slow: false, unreachable_peers: vec![NodeId(3)] };
     let members = sample_roster().members;
     let denied = |denial| GroupMsg::Denied { proposal: PROPOSAL_ID, denial };
     let words = [
@@ -168,14 +169,16 @@ fn later_encodings_are_stable() {
         assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, message)]));
         lines += &hex_dump(&bytes);
     }
-    for contents in
-        [BodyKind::Records { extra_commands: 7 }, BodyKind::StoredByMachine, BodyKind::Tombstone]
-    {
-        let bytes = SnapshotHeader { contents, ..sample_header() }.encode();
-        assert_eq!((bytes[0], SnapshotHeader::decode(&bytes).unwrap().contents), (2, contents));
+    for body_kind in [
+        SnapshotBodyKind::Records { extra_commands: 7 },
+        SnapshotBodyKind::StoredByMachine,
+        SnapshotBodyKind::Tombstone,
+    ] {
+        let bytes = SnapshotHeader { body_kind, ..sample_header() }.encode();
+        assert_eq!((bytes[0], SnapshotHeader::decode(&bytes).unwrap().body_kind), (2, body_kind));
         lines += &hex_dump(&bytes[sample_header().encode().len()..]);
     }
-    let change = Change::Remove(NodeId(2));
+    let change = MembershipChange::Remove(NodeId(2));
     let conditional = PayloadBuf::from_change(&change, Some(&members));
     assert_eq!(Payload::decode_request(conditional.bytes()), Some((change, Some(members))));
     expect![[r#"
@@ -203,7 +206,7 @@ fn encodings_round_trip() {
     for payload in sample_payloads() {
         assert_eq!(ProposalId::from_payload(&payload), Some(PROPOSAL_ID));
         match Payload::decode(&payload).unwrap() {
-            Payload::Change(change) => assert_eq!(Some(change), changes.next()),
+            Payload::MembershipChange(change) => assert_eq!(Some(change), changes.next()),
             Payload::Commands(commands) => assert!(commands.eq([&b"xy"[..], b""])),
         }
     }

@@ -71,7 +71,7 @@ pub enum SessionError {
         "a later request has let the session forget this one, which may have run: use with_oldest_pending"
     )]
     Forgotten,
-    /// The request is too far ahead of the oldest pending one.
+    /// The request's sequence number is too far ahead of the session's oldest pending request.
     #[error(
         "a request must be fewer than {PENDING_REQUESTS_MAX} after the oldest pending one: await that first"
     )]

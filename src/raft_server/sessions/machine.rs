@@ -41,7 +41,7 @@ pub trait SessionStore: DiskStateMachine {
 }
 
 impl<M: StateMachine> Sessions<M> {
-    /// Wraps an empty machine in memory.
+    /// Adds client sessions to an empty in-memory state machine.
     pub fn new(machine: M) -> Self {
         Self { machine, table: SessionTable::default() }
     }
@@ -119,7 +119,8 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     }
 }
 
-/// Encodes a session row as a snapshot record. An empty key escapes an inner record that starts with `SESSION_PREFIX`.
+/// Encodes a session row as a snapshot record. An empty key marks a record of the wrapped state machine that happens to
+/// start with `SESSION_PREFIX`.
 fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut record = SESSION_PREFIX.to_vec();
     record.put_bytes(key);

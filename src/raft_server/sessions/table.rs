@@ -1,6 +1,6 @@
-//! The sessions of a group, and their outputs.
+//! A group's client sessions, and the command outputs that they cache for retries.
 //!
-//! The table is replicated state: its constants are part of the format, and it knows only the log's time.
+//! The table is replicated state: its constants are part of the format, and its only clock is the entries' timestamps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use crate::protocol::codec::{Malformed, Reader};
 
 /// The table's size limit, beyond which the least recently used sessions are evicted.
 const TABLE_BYTES_MAX: usize = 64 << 20;
-/// The bytes charged per row, in addition to its output.
+/// The bytes that each row counts towards the session table's size limit, beyond its cached output.
 const ROW_OVERHEAD: usize = 128;
 
 /// Names a stored row: a session, or one of its outputs.
@@ -58,7 +58,8 @@ impl SessionTable {
         };
         let reply = match Command::decode(body) {
             Ok(Command::Open(timeout)) => {
-                // Include the time in the ID, because a salvaged group reuses the indices of its lost commands.
+                // Include the time in the session ID: a group rebuilt after losing its majority reuses lost commands'
+                // indices.
                 let session = Session::from(u128::from(time.0) | u128::from(index) << 64);
                 let state = SessionState { timeout, used_at: time.0, oldest_pending: 0 };
                 self.set_state(session, Some(state));

@@ -25,21 +25,21 @@ pub struct VirtualClock(Rc<ClockState>);
 #[derive(Debug)]
 struct ClockState {
     simulation: Simulation,
-    origin: u64,
-    rate: u64,
+    monotonic_origin: u64,
+    rate_per_mille: u64,
     /// The wall clock's offset from true time, in microseconds.
     wall_offset: Cell<i64>,
-    expired_sleeps: Cell<u32>,
+    expired_sleep_count: Cell<u32>,
 }
 
 impl VirtualClock {
     /// Creates a clock whose drift and offset are derived from the simulation's seed.
     pub fn new(simulation: &Simulation) -> Self {
         Self(Rc::new(ClockState {
-            origin: simulation.random(1 << 40),
-            rate: NOMINAL_RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
+            monotonic_origin: simulation.random(1 << 40),
+            rate_per_mille: NOMINAL_RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
             wall_offset: Cell::new(-simulation.random(20_000).cast_signed()),
-            expired_sleeps: Cell::new(0),
+            expired_sleep_count: Cell::new(0),
             simulation: simulation.clone(),
         }))
     }
@@ -52,7 +52,10 @@ impl VirtualClock {
 
 impl Clock for VirtualClock {
     fn now(&self) -> Time {
-        Time(self.0.origin + self.0.simulation.now().0 * self.0.rate / NOMINAL_RATE)
+        Time(
+            self.0.monotonic_origin
+                + self.0.simulation.now().0 * self.0.rate_per_mille / NOMINAL_RATE,
+        )
     }
 
     fn wall(&self) -> WallTime {
@@ -61,13 +64,17 @@ impl Clock for VirtualClock {
     }
 
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {
-        let ClockState { simulation, origin, rate, expired_sleeps, .. } = &*self.0;
+        let ClockState {
+            simulation, monotonic_origin, rate_per_mille, expired_sleep_count, ..
+        } = &*self.0;
         if deadline > self.now() {
-            expired_sleeps.set(0);
-            let at = (deadline.0 - origin).saturating_mul(NOMINAL_RATE).div_ceil(*rate);
+            expired_sleep_count.set(0);
+            let at = (deadline.0 - monotonic_origin)
+                .saturating_mul(NOMINAL_RATE)
+                .div_ceil(*rate_per_mille);
             return simulation.sleep_until(Time(at));
         }
-        if expired_sleeps.replace(expired_sleeps.get() + 1) > EXPIRED_SLEEPS_MAX {
+        if expired_sleep_count.replace(expired_sleep_count.get() + 1) > EXPIRED_SLEEPS_MAX {
             let late = Duration::from_micros(self.now().since(deadline).0);
             simulation.fail(format_args!("a host spins on a deadline that passed {late:?} ago"));
         }

@@ -84,7 +84,7 @@ pub(super) struct SimHost<M> {
     pub process: Option<HostProcess<M>>,
     /// Whether the host was shut down permanently.
     pub is_retired: bool,
-    /// Whether the host started with an empty disk (as a founder or after a wipe), and is not yet known to vote.
+    /// Whether the host started with an empty disk (initially or after a wipe), and may not be able to vote yet.
     pub is_blank: bool,
 }
 
@@ -242,7 +242,7 @@ impl<M: Replicated> Cluster<M> {
             if let Some(server) = self.running_server(node) {
                 return server;
             }
-            self.fail_on_defect();
+            self.assert_no_failure();
             self.sleep(POLL_INTERVAL).await;
         }
     }
@@ -260,7 +260,7 @@ impl<M: Replicated> Cluster<M> {
             if let Some(server) = self.simulation.choose(running.collect()) {
                 return server;
             }
-            self.fail_on_defect();
+            self.assert_no_failure();
             self.sleep(POLL_INTERVAL).await;
         }
     }
@@ -360,7 +360,7 @@ impl<M: Replicated> Cluster<M> {
         self.network().heal();
     }
 
-    /// Starts a new host with the next ID. It waits until the group lists it: see [`Server::add_voter`].
+    /// Starts a new host with the next ID. It is idle until it is added to the group: see [`Server::add_voter`].
     pub fn add_host(&self) -> NodeId {
         self.add_host_with(GroupConfig::join::<Address>(self.shared.config.group, []))
     }
@@ -385,7 +385,7 @@ impl<M: Replicated> Cluster<M> {
         self.sim_host(node).process.as_ref()?.server.clone()
     }
 
-    pub(super) fn fail_on_defect(&self) {
+    pub(super) fn assert_no_failure(&self) {
         if let Some(defect) = &self.shared.history.borrow().first_failure {
             self.simulation.fail(defect);
         }

@@ -156,7 +156,7 @@ impl Disk {
         self.0.snapshots.borrow().is_empty() && self.0.logs.borrow().values().all(Option::is_none)
     }
 
-    /// How many handles, open files and spills refer to the disk.
+    /// The number of references to the disk, from handles, open files and log entries spilled to it.
     #[cfg(test)]
     pub(crate) fn ref_count(&self) -> usize {
         Rc::strong_count(&self.0)

@@ -50,7 +50,7 @@ impl<M: StateMachine> Cluster<M> {
         })
     }
 
-    /// Runs the final check. `differ` returns the formatted states if they differ.
+    /// Runs the end-of-test comparison of states. `differ` formats two states if they differ.
     fn check_with_diff(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
         let compare = |one: &M, other: &M, message: &dyn Display| {
             if let Some([one, other]) = differ(one, other) {
@@ -61,8 +61,8 @@ impl<M: StateMachine> Cluster<M> {
         self.end_faults();
         self.block_on(async {
             let servers = self.settle().await;
-            self.fail_on_defect();
-            let state = self.replay(&compare);
+            self.assert_no_failure();
+            let state = self.replay_history(&compare);
             for server in servers {
                 let node = server.host().node();
                 let message = format!(
@@ -76,7 +76,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Replays the recorded commands on a leading and a lagging state machine to test snapshots. Returns the final state.
-    fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
+    fn replay_history(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
         let (make_empty, history) = (|| self.empty_machine(), self.shared.history.borrow());
         let change_after = |machine: &mut M, commands| {
             for (_, change) in history.changes.range((commands, 0)..(commands + 1, 0)) {
@@ -127,9 +127,9 @@ impl<M: Replicated> Cluster<M> {
     pub async fn settle(&self) -> Vec<Server<M>> {
         let settled = async {
             loop {
-                self.fail_on_defect();
+                self.assert_no_failure();
                 self.restart_stopped();
-                if let Some(servers) = self.settled_members().await {
+                if let Some(servers) = self.converged_servers().await {
                     return Some(servers);
                 }
                 self.sleep(10 * POLL_INTERVAL).await;
@@ -146,7 +146,7 @@ impl<M: Replicated> Cluster<M> {
         self.simulation.fail(lines.join("\n"))
     }
 
-    async fn settled_members(&self) -> Option<Vec<Server<M>>> {
+    async fn converged_servers(&self) -> Option<Vec<Server<M>>> {
         let mut statuses = Vec::new();
         for node in self.nodes() {
             statuses.extend(self.status(node).await);

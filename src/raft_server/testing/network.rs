@@ -77,7 +77,7 @@ struct Endpoint {
     busy_until: Time,
     waker: Option<Waker>,
     /// The timer for the earliest arrival in `inbox`.
-    alarm: Option<Sleep>,
+    arrival_timer: Option<Sleep>,
 }
 
 /// One host's end of a [`Network`].
@@ -151,7 +151,7 @@ impl NetworkState {
             endpoint.last_arrival_times.insert(from.clone(), at);
         }
         endpoint.inbox.insert((at, simulation.next_id()), arrival);
-        endpoint.set_alarm(simulation);
+        endpoint.set_arrival_timer(simulation);
     }
 
     /// Notifies the endpoint `to` that its connection to the address `lost` broke.
@@ -167,9 +167,10 @@ impl NetworkState {
 }
 
 impl Endpoint {
-    fn set_alarm(&mut self, simulation: &Simulation) {
-        self.alarm = self.inbox.first_key_value().map(|(key, _)| simulation.sleep_until(key.0));
-        if let (Some(alarm), Some(waker)) = (&self.alarm, &self.waker) {
+    fn set_arrival_timer(&mut self, simulation: &Simulation) {
+        self.arrival_timer =
+            self.inbox.first_key_value().map(|(key, _)| simulation.sleep_until(key.0));
+        if let (Some(alarm), Some(waker)) = (&self.arrival_timer, &self.waker) {
             alarm.register_waker(waker);
         }
     }
@@ -214,7 +215,7 @@ impl Transport for MemoryTransport {
             return Poll::Ready(due.remove());
         }
         endpoint.waker = Some(context.waker().clone());
-        endpoint.set_alarm(simulation);
+        endpoint.set_arrival_timer(simulation);
         Poll::Pending
     }
 }
@@ -226,7 +227,7 @@ impl Drop for MemoryTransport {
         let endpoint = state.endpoints.get_mut(&self.address).expect("it is bound");
         let refuses = simulation.chance(50);
         (endpoint.is_bound, endpoint.refuses_connections) = (false, refuses);
-        (endpoint.waker, endpoint.alarm) = (None, None);
+        (endpoint.waker, endpoint.arrival_timer) = (None, None);
         for peer in std::mem::take(&mut endpoint.last_arrival_times).into_keys().filter(|_| refuses)
         {
             state.report_disconnect(simulation, &self.address, &peer);

@@ -35,7 +35,7 @@ fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
             let read = cluster.any_server().await.read(move |it| it.get(key)).await;
             assert_eq!(read.unwrap(), Some(vec![7]));
         }
-        // Allow a few misses: a frame that arrives in the same instant may let the host run again before the caller.
+        // Allow a few commands to be applied before their caller resumes: a simultaneous frame may wake the host first.
         assert!(early >= 57, "{early}");
     });
 }

@@ -14,7 +14,7 @@ pub(super) type DiskCluster = Cluster<OnDisk<Sessions<DiskStore>>>;
 pub(super) struct CommittedState {
     pub store: Store,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    applied: u64,
+    applied_count: u64,
 }
 
 /// The simulated storage that survives a state machine's crashes.
@@ -88,29 +88,30 @@ impl DiskStateMachine for DiskStore {
     type Writer = Self;
 
     fn applied(&self) -> Result<u64, BoxError> {
-        Ok(self.committed.applied)
+        Ok(self.committed.applied_count)
     }
 
     /// Applies a command. One whose first byte is 0 stores nothing.
     fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
         self.check_failure("apply")?;
-        assert!(position.index > self.committed.applied);
+        assert!(position.index > self.committed.applied_count);
         self.device.executed_count.update(|count| count + 1);
         Ok(if command[0] == 0 { 0 } else { self.uncommitted.store.apply(command, position) })
     }
 
     fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
         self.check_failure("commit")?;
-        self.uncommitted.applied = applied;
+        self.uncommitted.applied_count = applied;
         self.committed = self.uncommitted.clone();
         self.device.commits.borrow_mut().push(self.uncommitted.clone());
         Ok(())
     }
 
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static {
-        let (work, applied) = (self.simulate_io("sync"), self.committed.applied);
+        let (work, applied) = (self.simulate_io("sync"), self.committed.applied_count);
         async move {
-            work.await.map(|device| device.commits.borrow_mut().retain(|it| it.applied >= applied))
+            work.await
+                .map(|device| device.commits.borrow_mut().retain(|it| it.applied_count >= applied))
         }
     }
 

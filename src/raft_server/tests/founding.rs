@@ -5,7 +5,7 @@ use sunstar_raft::MessageBody;
 
 use super::*;
 
-fn bootstrap(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
+fn group_config(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
     let members = cluster.members(nodes.iter().copied());
     GroupConfig::with_lanes(GROUP, members, lane_count(cluster.simulation().seed()))
 }
@@ -114,7 +114,7 @@ fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
         cluster.server(N1).await.stop().await.unwrap();
         cluster.sleep(30 * SECOND).await;
         host.delete(GROUP).await.unwrap();
-        let server = host.start(bootstrap(cluster, &[N1]), Store::default).await.unwrap();
+        let server = host.start(group_config(cluster, &[N1]), Store::default).await.unwrap();
         server.ready().await.unwrap();
         assert_eq!(server.submit("f").await.unwrap(), 600);
     });
@@ -133,7 +133,7 @@ fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
             cluster.heal();
             assert_rejected!(cluster.stopped(N1).await, Reason::RivalGroup(_));
             assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
-            // Apply the remedy that the error message suggests.
+            // Wipe the host and rejoin the group, as the `RivalGroup` error message advises.
             cluster.wipe(N1);
             cluster.restart_with(N1, GroupConfig::join(GROUP, [cluster.address(N2)]));
         });
@@ -144,7 +144,7 @@ fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
 #[test]
 fn founders_with_different_configs_report_an_error() {
     for cluster in seeded_clusters(2, |_| {}) {
-        cluster.restart_with(N2, bootstrap(&cluster, &[N1, N2, N3]));
+        cluster.restart_with(N2, group_config(&cluster, &[N1, N2, N3]));
         cluster.block_on(async {
             let stopped = future::or(cluster.stopped(N1), cluster.stopped(N2)).await;
             assert_rejected!(stopped, Reason::Config(ConfigError::FoundersDiffer { .. }));
@@ -184,14 +184,17 @@ fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
             other => panic!("{other}"),
         };
         server.submit("kx").await.unwrap();
-        assert_eq!(start(bootstrap(cluster, &[N1])).await, ConfigError::Running(GROUP));
+        assert_eq!(start(group_config(cluster, &[N1])).await, ConfigError::Running(GROUP));
         server.stop().await.unwrap();
         let lanes = |lanes| GroupConfig::with_lanes(GROUP, cluster.members([N1]), lanes);
         assert!(matches!(start(lanes(2)).await, ConfigError::LanesDiffer { asked: 2, .. }));
         assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
         assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
         host.delete(GROUP).await.unwrap();
-        assert!(matches!(start(bootstrap(cluster, &[N2])).await, ConfigError::NotAFounder { .. }));
+        assert!(matches!(
+            start(group_config(cluster, &[N2])).await,
+            ConfigError::NotAFounder { .. }
+        ));
         let widest = host.start(lanes(64), Store::default).await.unwrap();
         assert_eq!(widest.submit("kx").await.unwrap(), 1);
     });

@@ -91,7 +91,7 @@ fn lane_count(seed: u64) -> u16 {
     if seed.is_multiple_of(2) { 1 } else { 3 }
 }
 
-/// Starts a host that is on the cluster's network, and not under its control.
+/// Starts a host that uses the test cluster's network, but that the `Cluster` does not manage.
 fn extra_host(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
     let (transport, detector) =
         (cluster.network().bind(&config.address), TimeoutDetector::new(SECOND));

@@ -25,7 +25,7 @@ fn a_deleted_moved_group_is_recreated_only_after_forget() {
                 for &node in &old {
                     cluster.server(node).await.stop().await.unwrap();
                     let host = cluster.host(node).unwrap().handle();
-                    // A tombstone on one founder is enough to prevent recreating the group.
+                    // If one initial member keeps a record of the deletion, the group cannot be created again.
                     if forgets || node != N1 { host.forget(GROUP) } else { host.delete(GROUP) }
                         .await
                         .unwrap();

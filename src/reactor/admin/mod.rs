@@ -22,7 +22,7 @@ use crate::effects::{AdminAnswer, Effects};
 /// The sender of an administrator's request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
-    /// An administrator connected to this node, with the request's ticket.
+    /// An administrator connected to this node, with the ID that the answer must carry.
     Local(u64),
     /// Another node, with its number for the request.
     Node(NodeId, u64),
@@ -52,7 +52,7 @@ pub(crate) struct AdminRequests {
     last_request_id: u64,
     /// The answers to hand out at the end of the event-loop turn.
     answers: Vec<AdminAnswer>,
-    /// The tickets to report as unanswered at the end of the event-loop turn.
+    /// The IDs of the admin requests to report as unanswered at the end of the event-loop turn.
     unanswered: Vec<u64>,
 }
 

@@ -12,7 +12,7 @@ use sunstar_base::Time;
 #[derive(Debug, Default)]
 pub(crate) struct HashCheckSchedule {
     /// The positions of the replicas with a hash comparison or repair to run, without duplicates.
-    pending: Vec<usize>,
+    pending_replicas: Vec<usize>,
     /// When the scheduled replicas next compare state hashes or continue repairs; `None` while there are none.
     next_check_at: Option<Time>,
 }

@@ -43,13 +43,14 @@ use crate::state::snapshots::PendingInstall;
 const CAMPAIGN_AFTER_TIMEOUTS: u64 = 2;
 
 impl Replica {
-    /// Whether the replica leads and has new entries to compare, or is quarantined.
-    fn needs_comparison(&self) -> bool {
+    /// Whether the replica is a leader with new entries whose state hashes must be compared, or has a state to repair.
+    fn needs_hash_check(&self) -> bool {
         if self.group.lane() > 0 {
             return false;
         }
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let has_new_entries = self.is_leader() && self.divergence.hashes.has_uncompared(term, last);
+        let has_new_entries =
+            self.is_leader() && self.divergence.hashes.has_unchecked_entries(term, last);
         self.is_hosted() && (has_new_entries || self.is_quarantined())
     }
 
@@ -71,7 +72,7 @@ impl Replica {
             return false;
         };
         for member in pending {
-            self.send_state_message(core, member, HashMessage::Ask { index });
+            self.send_hash_message(core, member, HashMessage::Ask { index });
         }
         self.record_own_hash(core, now, index);
         true
@@ -87,8 +88,8 @@ impl Replica {
 
     /// Sends the leader the state hash that was recorded in this event-loop turn, if any.
     pub(crate) fn report_recorded_hash(&mut self, core: &mut Core, now: Time) {
-        let Some(index) = self.divergence.unreported_index.take() else { return };
-        if let Some(hash) = self.divergence.hashes.recorded_at(index) {
+        let Some(index) = self.divergence.unreported_hash_index.take() else { return };
+        if let Some(hash) = self.divergence.hashes.hash_at(index) {
             self.report_hash(core, now, index, hash);
         }
     }
@@ -98,16 +99,16 @@ impl Replica {
         match self.raft.leader() {
             Some(leader) if leader == own => self.on_hash(core, now, own, index, Some(hash)),
             Some(leader) if self.is_quarantined() => {
-                self.send_state_message(core, leader, HashMessage::Quarantined { index });
+                self.send_hash_message(core, leader, HashMessage::Quarantined { index });
             }
             Some(leader) => {
-                self.send_state_message(core, leader, HashMessage::Answer { index, hash });
+                self.send_hash_message(core, leader, HashMessage::Answer { index, hash });
             }
             None => {}
         }
     }
 
-    pub(crate) fn handle_state_message(
+    pub(crate) fn handle_hash_message(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -158,7 +159,7 @@ impl Replica {
             HashComparison::Diverged { majority_hash, members } => {
                 for &member in members.iter().filter(|&&member| member != own) {
                     let verdict = HashMessage::Verdict { index, hash: majority_hash };
-                    self.send_state_message(core, member, verdict);
+                    self.send_hash_message(core, member, verdict);
                 }
                 if members.contains(&own) {
                     self.quarantine(core, now);
@@ -166,10 +167,10 @@ impl Replica {
             }
             HashComparison::NoMajority => {
                 core.divergences += 1;
-                let Some(hash) = self.divergence.hashes.recorded_at(index) else { return };
+                let Some(hash) = self.divergence.hashes.hash_at(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
                 for member in members.into_iter().filter(|&member| member != own) {
-                    self.send_state_message(core, member, HashMessage::Undecided { index, hash });
+                    self.send_hash_message(core, member, HashMessage::Undecided { index, hash });
                 }
             }
         }
@@ -207,7 +208,7 @@ impl Replica {
         index: Index,
         right: u64,
     ) {
-        let recorded = self.divergence.hashes.recorded_at(index);
+        let recorded = self.divergence.hashes.hash_at(index);
         let Some(own) = recorded.filter(|own| *own != right) else {
             return;
         };
@@ -220,7 +221,7 @@ impl Replica {
 
     /// Handles the leader's report that the state hashes differ and none has a majority.
     fn handle_hash_tie(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
-        let Some(own) = self.divergence.hashes.recorded_at(index) else { return };
+        let Some(own) = self.divergence.hashes.hash_at(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.divergence.hashes.record_mismatch(index, hashes);
         core.divergences += 1;
@@ -254,7 +255,7 @@ impl Replica {
     fn enter_quarantine(&mut self, core: &mut Core, now: Time) {
         self.divergence.quarantine =
             Some(Box::new(Quarantine { repair_snapshot: None, leader_seen_at: now }));
-        self.divergence.repair_backoff.begin(now, core.config.election_timeout);
+        self.divergence.repair_backoff.record_quarantine(now, core.config.election_timeout);
         self.raft.bar(true);
         self.refuse_all_requests(core);
         self.hand_over(core, now);
@@ -277,7 +278,7 @@ impl Replica {
             && self.divergence.repair_backoff.try_attempt(now, timeout)
         {
             self.log_repair_attempt(leader);
-            self.send_state_message(core, leader, HashMessage::Wants);
+            self.send_hash_message(core, leader, HashMessage::Wants);
         }
     }
 
@@ -317,7 +318,7 @@ impl Replica {
         }
     }
 
-    fn send_state_message(&self, core: &mut Core, to: NodeId, message: HashMessage) {
+    fn send_hash_message(&self, core: &mut Core, to: NodeId, message: HashMessage) {
         let body = PeerBody::State(message);
         core.peers.send_body(to, self.group, self.raft.term(), &body);
     }
@@ -327,9 +328,9 @@ impl HashCheckSchedule {
     /// Adds the replica at `i` to the pending ones, if it has hashes to compare or is quarantined.
     pub(crate) fn schedule(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        if !replica.divergence.is_scheduled && replica.needs_comparison() {
+        if !replica.divergence.is_scheduled && replica.needs_hash_check() {
             replica.divergence.is_scheduled = true;
-            self.pending.push(i);
+            self.pending_replicas.push(i);
             let due = now + host.core.config.election_timeout;
             self.next_check_at.get_or_insert(due);
         }
@@ -340,14 +341,14 @@ impl HashCheckSchedule {
         if self.next_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        for i in std::mem::take(&mut self.pending) {
+        for i in std::mem::take(&mut self.pending_replicas) {
             host.touch(i).divergence.is_scheduled = false;
             if host.replicas[i].compare_hashes(&mut host.core, now) {
                 host.replicas[i].divergence.is_scheduled = true;
-                self.pending.push(i);
+                self.pending_replicas.push(i);
             }
         }
-        if !self.pending.is_empty() {
+        if !self.pending_replicas.is_empty() {
             self.next_check_at = Some(now + host.core.config.election_timeout);
         }
     }

@@ -11,16 +11,18 @@ use std::ops::Range;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::{Machine, SlotState};
-use sunstar_wire::backup::{BackupRequest, BackupStep, PAUSE_MAX, PinInfo, SNAPSHOT_LIFETIME};
+use sunstar_wire::backup::{
+    BackupRequest, BackupStep, PAUSE_MAX, PinnedSnapshotInfo, SNAPSHOT_LIFETIME,
+};
 use sunstar_wire::client::Outcome;
 
 use self::images::BackupImages;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
-use crate::state::memory::image_cost::{Cost, IDLE_TIMEOUT, ImageUse};
+use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
 
 /// The maximum number of concurrent backups of one group.
 const BACKUPS_MAX: usize = 4;
@@ -45,12 +47,12 @@ pub(crate) struct Backups {
     /// When to next check for expired pauses and sessions.
     deadline: Option<Time>,
     /// Whether any backup was pausing writes at the start of this event-loop turn.
-    is_paused: bool,
-    /// The requests to pin a state image, which wait until the leader has applied its proposed entries.
-    pending_pins: VecMap<(GroupId, u64), Waiter>,
+    pauses_writes: bool,
+    /// The backups' requests for a copy-on-write state image. They wait until the leader has applied its proposals.
+    pending_image_requests: VecMap<(GroupId, u64), Waiter>,
 }
 
-/// One backup of one group.
+/// The state of one running backup in one group: its write pause, timeout and copy-on-write images.
 #[derive(Default)]
 struct BackupSession {
     paused_until: Option<Time>,
@@ -58,14 +60,14 @@ struct BackupSession {
     images: BackupImages,
     /// When the backup last pinned an image or fetched chunks.
     last_read_at: Time,
-    /// Whether an image of this backup was dropped to save memory. If so, later images throttle writes instead.
+    /// Whether a copy-on-write image for this backup was dropped to save memory. Later ones throttle writes instead.
     had_image_dropped: bool,
 }
 
 impl Backups {
     /// Whether a backup has paused the core, so that it proposes nothing.
-    pub(crate) const fn is_paused(&self) -> bool {
-        self.is_paused
+    pub(crate) const fn pauses_writes(&self) -> bool {
+        self.pauses_writes
     }
 
     pub(crate) const fn deadline(&self) -> Option<Time> {
@@ -82,7 +84,7 @@ impl Backups {
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<Cost>,
+        costs: &mut Vec<ImageCost>,
     ) {
         for (&(group, backup), session) in &mut self.sessions {
             let machine = state(group);
@@ -91,7 +93,7 @@ impl Backups {
             let is_pinned =
                 session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
             let used_for = ImageUse::Backup(backup);
-            costs.push(Cost { group, used_for, bytes, bytes_max, is_pinned });
+            costs.push(ImageCost { group, used_for, bytes, bytes_max, is_pinned });
         }
     }
 
@@ -99,7 +101,7 @@ impl Backups {
         &mut self,
         host: &mut Host,
         now: Time,
-        origin: Origin,
+        origin: ClientOrigin,
         request: BackupRequest,
     ) {
         let BackupRequest { request, group, backup_id, step } = request;
@@ -148,7 +150,7 @@ impl Backups {
         waiting: Waiter,
     ) -> Result<(), Refusal> {
         host.client_replica_index(group).ok_or(NO_REPLICA_REFUSAL)?;
-        let Backups { sessions, pending_pins, .. } = self;
+        let Backups { sessions, pending_image_requests, .. } = self;
         let others = sessions.iter().filter(|&(other, _)| other.0 == group && *other != key);
         if others.count() >= BACKUPS_MAX {
             return Err(TOO_MANY_BACKUPS);
@@ -158,13 +160,13 @@ impl Backups {
         if pause > Micros(0) {
             session.paused_until = Some(now + pause.min(PAUSE_MAX));
         }
-        pending_pins.insert(key, waiting);
+        pending_image_requests.insert(key, waiting);
         Ok(())
     }
 
-    /// Ends the pauses and sessions whose time is up. Runs before anything is proposed.
+    /// Ends the backups' write pauses and sessions that have timed out. Runs before anything is proposed.
     pub(crate) fn expire_sessions(&mut self, core: &mut Core, now: Time) {
-        let Backups { sessions, deadline, is_paused, pending_pins } = self;
+        let Backups { sessions, deadline, pauses_writes, pending_image_requests } = self;
         if deadline.is_none_or(|deadline| now < deadline) {
             return;
         }
@@ -173,20 +175,20 @@ impl Backups {
             if session.expires_at <= now {
                 session.images.resolve_pinned(None, &mut core.garbage);
                 session.images.keep_newest(0, &mut core.garbage);
-                pending_pins.remove(key);
+                pending_image_requests.remove(key);
             }
-            !session.images.is_empty() || pending_pins.contains_key(key)
+            !session.images.is_empty() || pending_image_requests.contains_key(key)
         });
-        *is_paused = sessions.values().any(|session| session.paused_until.is_some());
+        *pauses_writes = sessions.values().any(|session| session.paused_until.is_some());
         *deadline = sessions.values().map(|it| it.paused_until.unwrap_or(it.expires_at)).min();
     }
 
-    /// Takes a state image for each pending pin request that is ready. Runs after entries are applied.
-    pub(crate) fn pin_images(&mut self, host: &mut Host) {
-        if self.pending_pins.is_empty() {
+    /// Takes a copy-on-write state image for each waiting backup request that is ready. Runs after entries are applied.
+    pub(crate) fn take_requested_images(&mut self, host: &mut Host) {
+        if self.pending_image_requests.is_empty() {
             return;
         }
-        for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_pins) {
+        for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_image_requests) {
             let Some(i) = host.index_of(group) else {
                 answer_backup(host, waiting, group, Err(NO_REPLICA_REFUSAL));
                 continue;
@@ -197,11 +199,11 @@ impl Backups {
             // Take no image while a transaction locks a slot range: a restore can only finish per-slot transactions.
             let is_busy = replica.machine.is_suspended() || replica.machine.has_locked_range();
             if is_paused && replica.has_unapplied_proposals() || is_busy {
-                self.pending_pins.insert(key, waiting);
+                self.pending_image_requests.insert(key, waiting);
                 continue;
             }
             session.images.pin(replica.machine.backup_view(), &mut host.core.garbage);
-            let pinned = replica.describe_image(is_paused);
+            let pinned = replica.backup_image_info(is_paused);
             answer_backup(host, waiting, group, Ok(pinned.encode()));
         }
     }
@@ -209,7 +211,7 @@ impl Backups {
     /// Frees about `bytes` of the pages that a backup keeps only for incremental diffs. Returns the bytes freed.
     pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
         let session = self.sessions.get_mut(&key);
-        session.map_or(0, |session| session.images.release(bytes, &mut core.garbage))
+        session.map_or(0, |session| session.images.free_diff_pages(bytes, &mut core.garbage))
     }
 
     /// Drops the image of a group that a backup is copying. The backup then retries with a new image.
@@ -217,7 +219,7 @@ impl Backups {
         if let Some(session) = self.sessions.get_mut(&key) {
             session.images.abandon(&mut core.garbage);
         }
-        // Mark all groups of this backup. Otherwise the whole backup could fail once for each group.
+        // Record the dropped image for all groups of this backup. Otherwise the backup could fail once for each group.
         for (_, session) in self.sessions.iter_mut().filter(|(other, _)| other.1 == key.1) {
             session.had_image_dropped = true;
         }
@@ -241,12 +243,12 @@ impl Replica {
         self.is_leader() && self.last_applied_in_log().0 < self.raft.last_index()
     }
 
-    fn describe_image(&self, is_paused: bool) -> PinInfo {
+    fn backup_image_info(&self, is_paused: bool) -> PinnedSnapshotInfo {
         let machine = &self.machine;
         let timed = |slot| (slot, machine.wall_clock_offset_ms(slot));
         let frozen =
             machine.migrating_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
-        PinInfo {
+        PinnedSnapshotInfo {
             index: machine.applied().0,
             epoch: self.slots.epoch(),
             content_hash: machine.content_hash(),

@@ -20,14 +20,14 @@ use super::Invalidations;
 use crate::host::Host;
 
 impl Invalidations {
-    /// Begins or ends reporting changed keys, and the groups for which the reports are complete.
+    /// Turns key change reports for client-side caching on or off, including which groups they fully cover.
     pub(crate) fn set_enabled(&mut self, host: &mut Host, wanted: bool) {
         self.pending = wanted.then(Vec::new);
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
-            replica.requests.reports_changes = None;
+            replica.requests.reports_key_changes = None;
             if wanted {
-                replica.machine.track_changes();
+                replica.machine.track_key_changes();
                 host.touch(i);
             } else {
                 replica.machine.stop_tracking_changes();
@@ -35,8 +35,7 @@ impl Invalidations {
         }
     }
 
-    /// Collects the keys that a replica's entries have changed, and whether it receives all
-    /// entries.
+    /// Collects client cache invalidations from a replica: the changed keys, and whether the replica sees every change.
     pub(crate) fn collect(&mut self, host: &mut Host, i: usize) {
         let Some(changes) = &mut self.pending else { return };
         let replica = &mut host.replicas[i];
@@ -45,13 +44,13 @@ impl Invalidations {
             return;
         }
         let is_told = replica.receives_all_entries(host.core.config.node)
-            && host.merges.all_lanes_get_entries(&replica.lanes, replica.group);
-        if replica.machine.track_changes() {
+            && host.merge_queues.all_lanes_get_entries(&replica.lanes, replica.group);
+        if replica.machine.track_key_changes() {
             changes.push(Change::Any);
         }
-        changes.append(&mut replica.machine.take_changes());
+        changes.append(&mut replica.machine.take_key_changes());
         let group = replica.group;
-        if replica.requests.reports_changes.replace(is_told) != Some(is_told) {
+        if replica.requests.reports_key_changes.replace(is_told) != Some(is_told) {
             changes.push(Change::Group { group, is_told });
         }
     }

@@ -42,7 +42,8 @@ impl Replica {
         now: Time,
     ) -> bool {
         if core.persistence.is_full() {
-            // Reject here, because a lane has no state from which to redirect the frame's slots.
+            // Reject before forwarding to a secondary lane, which has no state machine and so cannot compute slot
+            // redirects.
             lane.is_some() && !self.slot_redirects(frame, &core.map).is_empty()
         } else {
             self.full_disks_block_quorum(FULL_DISK_GRACE, now)

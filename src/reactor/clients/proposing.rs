@@ -12,9 +12,9 @@ impl Replica {
     /// Proposes the queued control entries and client commands with timestamp `wall`. Commands may wait for a leader.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_queued_control(core, now, wall);
-        // A group accepts commands only once it has begun its first epoch. A secondary lane has no epoch.
+        // A group accepts commands only once it has adopted a shard map. A secondary lane (extra Raft log) adopts none.
         let awaits_epoch =
-            self.is_leader() && !self.slots.has_first_epoch() && !self.lanes.is_stateless();
+            self.is_leader() && !self.slots.has_adopted_map() && !self.lanes.is_stateless();
         if self.awaits_leader() || awaits_epoch {
             return;
         }

@@ -12,7 +12,7 @@ const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
 pub(crate) fn track_read_copies(host: &mut Host, now: Time, i: usize) {
     let (replica, copies) = (&host.replicas[i], &mut host.core.read_copies);
     if replica.machine.has_read_buffers() {
-        copies.groups.insert(replica.group, replica.machine.scratch_bytes());
+        copies.groups.insert(replica.group, replica.machine.trial_run_copy_bytes());
         copies.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
     } else if !copies.groups.is_empty() && !replica.machine.is_suspended() {
         copies.groups.remove(&replica.group);

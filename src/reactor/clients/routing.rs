@@ -8,7 +8,7 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     FLAG_BY_SLOT, FLAG_ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder,
-    is_local, parse_request, peek_route,
+    is_local, parse_request, peek_id_and_group,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -17,9 +17,9 @@ use crate::backups::Backups;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::merging::turn::{admit_commands, lane_for};
+use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::location::GroupLocation;
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
@@ -34,7 +34,7 @@ pub(crate) fn route_client_frame(
     connection: ConnectionId,
     bytes: &[u8],
 ) {
-    let origin = Origin { core: None, connection };
+    let origin = ClientOrigin { core: None, connection };
     let Some(frame) = frame::scan_trusted(bytes) else {
         return host.core.outbox.replies.close(connection, "not a frame".to_owned());
     };
@@ -43,7 +43,7 @@ pub(crate) fn route_client_frame(
             .map(|request| backups.handle_request(host, now, origin, request)),
         // The node's own gateway has built the frame, and has checked its commands.
         _ if is_local(connection) => {
-            peek_route(&frame).map(|to| route_request(host, now, origin, to, &frame))
+            peek_id_and_group(&frame).map(|to| route_request(host, now, origin, to, &frame))
         }
         _ => parse_request(&frame)
             .map(|it| route_request(host, now, origin, it.id_and_group(), &frame)),
@@ -62,8 +62,8 @@ pub(crate) fn route_forwarded_frame(
     bytes: AlignedBuf,
 ) {
     let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
-    let (request, group) = peek_route(&frame).expect("it was a request when it left");
-    let waiting = Waiter { origin: Origin { core: Some(core), connection }, request };
+    let (request, group) = peek_id_and_group(&frame).expect("it was a request when it left");
+    let waiting = Waiter { origin: ClientOrigin { core: Some(core), connection }, request };
     if frame.kind == FrameKind::Read {
         route_read(host, now, waiting, group, &frame);
     } else if let Some(i) =
@@ -76,7 +76,7 @@ pub(crate) fn route_forwarded_frame(
 fn route_request(
     host: &mut Host,
     now: Time,
-    origin: Origin,
+    origin: ClientOrigin,
     (request, group): (u64, GroupId),
     frame: &Frame<'_>,
 ) {
@@ -131,7 +131,7 @@ fn admit_write(
         route_elsewhere(&mut host.core, waiting, group, frame);
         return None;
     };
-    let (lane, length) = (lane_for(host, i), frame.bytes.len());
+    let (lane, length) = (lane_for_requests(host, i), frame.bytes.len());
     let is_overloaded = host.exceeds_in_flight(length);
     if let Err(refusal) = admit_commands(host, i, lane, length) {
         let (context, detail) = (host.replicas[i].reply_context(&host.core), refusal.to_string());
@@ -140,7 +140,7 @@ fn admit_write(
     }
     let replica = &mut host.replicas[i];
     let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
-    if !leads || replica.is_quarantined() || replica.is_fenced(&host.core) {
+    if !leads || replica.is_quarantined() || replica.is_fenced_by_recovery(&host.core) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
     } else if replica.is_memory_stalled() {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
@@ -160,8 +160,9 @@ fn admit_write(
     None
 }
 
-/// Whether a frame uses chained calls or script hashes before its group has upgraded to a version with them. The
-/// gateway already knows that version is in force, so the upgrade is imminent, and the client retries until then.
+/// Whether a frame uses ordered commands (`FLAG_ORDERED`) or script hashes before its group has upgraded to a version
+/// with them. The gateway already knows that version is in force, so the upgrade is imminent, and the client retries
+/// until then.
 #[inline]
 fn needs_newer_version(replica: &Replica, frame: &Frame<'_>) -> bool {
     let version = replica.machine.version();
@@ -223,7 +224,7 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
             core.outbox.executor.blocked_clients.record_forwarded(connection, home_core);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-        core.core_sends.push(CoreSend { to: home_core, message });
+        core.mesh_sends.push(CoreSend { to: home_core, message });
         return;
     }
     let leader = known.map(|known| known.leader);
@@ -234,8 +235,8 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
 pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
-    let (request, group) = peek_route(&frame).expect("it was a request when it left");
-    let waiting = Waiter { origin: Origin { core: None, connection }, request };
+    let (request, group) = peek_id_and_group(&frame).expect("it was a request when it left");
+    let waiting = Waiter { origin: ClientOrigin { core: None, connection }, request };
     let leader = core.known_leader(group);
     let context = ReplyContext { group, epoch: core.map.epoch, leader };
     core.outbox.refuse_all(&[waiting], Outcome::Overloaded, context);
@@ -309,11 +310,11 @@ pub(crate) fn handle_client_closed(
     if core.is_none() {
         for to in host.core.outbox.executor.blocked_clients.take_forwarded(connection) {
             let message = CoreMessage::ClientClosed { connection };
-            host.core.core_sends.push(CoreSend { to, message });
+            host.core.mesh_sends.push(CoreSend { to, message });
         }
     }
-    let origin = Origin { core, connection };
-    for (group, route) in host.core.outbox.executor.blocked_clients.take_all_of(origin) {
+    let origin = ClientOrigin { core, connection };
+    for (group, route) in host.core.outbox.executor.blocked_clients.take_connection_routes(origin) {
         let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
         builder.push(&Operation {
             sequence,

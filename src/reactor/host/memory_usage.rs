@@ -51,11 +51,11 @@ impl Host {
         held.command_bytes + held.read_bytes + unapplied + self.core.inbox_bytes as u64
     }
 
-    /// Asserts that the core's totals equal what its replicas hold.
-    pub(crate) fn check_usage(&self) {
+    /// Asserts that the core's memory usage totals equal the sum over its replicas.
+    pub(crate) fn assert_memory_totals(&self) {
         let mut total = MemoryUsage::default();
         for replica in &self.replicas {
-            total.replace(MemoryUsage::default(), replica.last_usage);
+            total.apply_change(MemoryUsage::default(), replica.last_usage);
         }
         assert_eq!(self.core.usage, total, "what replicas hold is counted as it changes");
         let state: u64 = self.replicas.iter().map(|replica| replica.machine.bytes()).sum();

@@ -32,8 +32,8 @@ pub(crate) struct Host {
     pub timers: Timers,
     /// The subset of `timers` that pending reads wait for: `replicas[i].reads_timer`.
     pub reads_timers: Timers,
-    /// The pending messages and work between lanes and the replicas that merge them.
-    pub merges: MergeQueues,
+    /// The work queues of multi-leader groups, which merge several Raft logs (lanes) into one state machine.
+    pub merge_queues: MergeQueues,
 }
 
 impl Host {
@@ -46,7 +46,7 @@ impl Host {
             proposal_queue: Vec::new(),
             timers: Timers::default(),
             reads_timers: Timers::default(),
-            merges: MergeQueues::default(),
+            merge_queues: MergeQueues::default(),
         };
         for replica in replicas {
             host.add(replica);
@@ -59,7 +59,7 @@ impl Host {
         self.timers.insert(replica.timer, i);
         self.replica_indices.insert(group, i);
         if replica.lanes.is_stateless() {
-            self.merges.schedule_flush(i);
+            self.merge_queues.schedule_flush(i);
         }
         self.replicas.push(replica);
         self.core.memory.replica_count += 1;

@@ -31,7 +31,7 @@ impl Host {
         if !replica.has_queued_proposals() {
             self.proposal_queue.push(i);
         }
-        replica.control_queue.push_unawaited(frame, self.core.config.entry_bytes_max());
+        replica.control_queue.push_without_waiter(frame, self.core.config.entry_bytes_max());
         self.update_usage(i);
     }
 
@@ -54,7 +54,8 @@ impl Host {
         })
     }
 
-    /// Queues client commands that were forwarded to the lane at `i` by the replica with the state machine.
+    /// Queues client commands that were forwarded to the secondary lane (extra Raft log) at `i` by the replica with the
+    /// state machine.
     pub(crate) fn queue_lane_commands(&mut self, i: usize, proposal: Proposal) {
         let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
         if self.exceeds_in_flight(length) || replica.requests.queue.is_full(length) {

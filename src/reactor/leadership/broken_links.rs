@@ -20,10 +20,12 @@ impl Replica {
     /// Whether the replica follows, and has yet to apply what was committed before its start. Group
     /// 0 is exempt, because its log is short.
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.catching_up.lag(&self.raft) > 0 && !self.is_leader() && self.group != META
+        self.catching_up.remaining_entries(&self.raft) > 0
+            && !self.is_leader()
+            && self.group != META
     }
 
-    /// The voter that should lead this lane instead, because of the links that are broken here.
+    /// Returns a better connected voter that should lead this Raft log, if this leader cannot reach some voters.
     pub(super) fn better_connected_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         let links = &self.leadership.broken_links;
@@ -31,7 +33,8 @@ impl Replica {
         let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
         let missed_by = |node| match links.report(node, timeout, now) {
             _ if node == own => Some(&missed[..]),
-            // An empty report means that the member is unfit for another reason, or runs an older program.
+            // A report that lists no unreachable voter means the member is unfit to lead otherwise, or runs an older
+            // release.
             Some([]) => None,
             report => core.peers.is_up(node).then(|| report.unwrap_or_default()),
         };
@@ -42,7 +45,7 @@ impl Replica {
                 && self.raft.successor(|it| it == node).is_some()
         };
         let best = connectivity.better_leader(own, may_lead)?;
-        // Lanes need no common leader among fully connected voters, so pick the most up-to-date one.
+        // If some voters reach all others, the group's logs need not share a leader, so pick the most up-to-date of them.
         let reaches_all = |node| may_lead(node) && connectivity.broken_links(node) == Some(0);
         self.raft.successor(reaches_all).or(Some(best))
     }
@@ -67,7 +70,7 @@ pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
         if is_unfit && all_report {
             let voter_ids: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
             let unreachable = if is_slow { &[] } else { &voter_ids[..] };
-            replica.notify_voters(core, replica.group, &Message::LinkBroken { node, unreachable });
+            replica.send_to_voters(core, replica.group, &Message::LinkBroken { node, unreachable });
         }
         any |= is_unfit;
     }

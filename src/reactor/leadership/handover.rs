@@ -51,7 +51,7 @@ impl Handovers {
         }
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
-            if replica.leadership.expire_wait(now) {
+            if replica.leadership.expire_leader_wait(now) {
                 host.touch(i);
             } else if replica.is_leader() && replica.raft.transfer_target().is_none() {
                 self.maybe_hand_over(host, i, now);
@@ -87,7 +87,7 @@ impl Handovers {
             let pause = Micros(host.core.config.election_timeout.0 * STABLE_AFTER_TIMEOUTS);
             let replica = host.touch(i);
             if replica.leadership.may_retry(now) {
-                replica.leadership.record_attempt(now, pause);
+                replica.leadership.record_transfer_attempt(now, pause);
                 replica.transfer_leadership(other, now);
             }
         } else if let Some(preferred) = preferred.filter(|preferred| *preferred != node) {
@@ -200,7 +200,7 @@ impl Replica {
             self.raft.successor(|node| self.is_in_zone(core, node) && is_ready(node))
         };
         if let Some(to) = to {
-            self.leadership.record_attempt(now, steady);
+            self.leadership.record_transfer_attempt(now, steady);
             self.transfer_leadership(to, now);
         }
     }

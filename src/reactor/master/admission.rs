@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
-use sunstar_placement::{Command, META, Master, Refusal, SafetyViolation, Verdict};
+use sunstar_placement::{AdmissionVerdict, Command, META, Master, Refusal, SafetyViolation};
 use sunstar_wire::movement::Order;
 
 use super::MasterService;
@@ -51,7 +51,7 @@ impl MasterService {
         };
         let is_supervised = self.sends_reports || self.leader.supervisor.has_reports();
         if !operation.moves_data() || !is_supervised {
-            let command = self.command_for(host, i, &operation)?;
+            let command = self.validated_command(host, i, &operation)?;
             let request = ProposedRequest { caller, operation };
             return self.propose_request(host, now, i, request, command, author.as_deref());
         }
@@ -110,7 +110,7 @@ impl MasterService {
         if replica.applied_index() != replica.raft.last_index() {
             return Ok(Admission::Deferred);
         }
-        let command = self.command_for(host, i, operation)?;
+        let command = self.validated_command(host, i, operation)?;
         let master = replica.shard_master.master.as_deref().expect("it has passed the checks");
         let (map, down) = (master.latest(), unreachable_nodes(&host.core, master));
         if waiting.awaits_reports
@@ -119,12 +119,12 @@ impl MasterService {
             return Ok(Admission::Deferred);
         }
         let is_query = command.is_none();
-        let Some(command) = command.or_else(|| hypothetical_command(master, operation)) else {
+        let Some(command) = command.or_else(|| fits_query_command(master, operation)) else {
             return Ok(Admission::Admitted(None));
         };
         let memory =
             if let PlacementOperation::AddNode { memory, .. } = *operation { memory } else { None };
-        let request = sunstar_placement::Request {
+        let request = sunstar_placement::OperatorRequest {
             command,
             time: waiting.arrived_at,
             is_forced: waiting.is_forced,
@@ -132,12 +132,14 @@ impl MasterService {
         };
         let settled = &self.leader.converged_groups(map);
         let view = build_supervisor_view(host, i, master, settled);
-        match self.leader.supervisor.admit(now, view, &down, &request) {
-            Verdict::Admitted(command) => {
+        match self.leader.supervisor.admit_request(now, view, &down, &request) {
+            AdmissionVerdict::Admitted(command) => {
                 Ok(Admission::Admitted(Some(command).filter(|_| !is_query)))
             }
-            Verdict::Refused(violation) => Err(violation_to_refusal(&violation, view.version)),
-            Verdict::Deferred => {
+            AdmissionVerdict::Refused(violation) => {
+                Err(violation_to_refusal(&violation, view.version))
+            }
+            AdmissionVerdict::Deferred => {
                 waiting.awaits_reports = true;
                 Ok(Admission::Deferred)
             }
@@ -145,19 +147,20 @@ impl MasterService {
     }
 
     /// Validates an operation and returns its shard master command; `None` for a query.
-    fn command_for(
+    fn validated_command(
         &self,
         host: &Host,
         i: usize,
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
-        let (replica, progress) = (&host.replicas[i], &self.leader.progress);
+        let (replica, group_progress) = (&host.replicas[i], &self.leader.progress);
         let master = replica.shard_master.master.as_deref();
-        let lost_groups =
+        let lost_empty_groups =
             master.map(|it| self.leader.lost_empty_groups(it.latest())).unwrap_or_default();
-        let checks = PlacementChecks { replica, core: &host.core, progress, lost_groups };
+        let checks =
+            PlacementChecks { replica, core: &host.core, group_progress, lost_empty_groups };
         let command = checks.checked_command(operation)?;
-        if command.is_some() && replica.is_fenced(&host.core) {
+        if command.is_some() && replica.is_fenced_by_recovery(&host.core) {
             return Err(refused_by_master(&Refusal::Recovering));
         }
         Ok(command)
@@ -185,7 +188,7 @@ fn unreachable_nodes(core: &Core, master: &Master) -> BTreeSet<NodeId> {
 }
 
 /// For a `Fits` query (may these nodes host this group?): returns the command that would add them as members.
-fn hypothetical_command(master: &Master, operation: &PlacementOperation) -> Option<Command> {
+fn fits_query_command(master: &Master, operation: &PlacementOperation) -> Option<Command> {
     let PlacementOperation::Fits { group, nodes } = operation else { return None };
     let (map, info) = (master.latest(), master.latest().group(*group)?);
     // Skip unknown and draining nodes, because the group's leader rejects those anyway.

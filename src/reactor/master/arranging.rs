@@ -5,7 +5,7 @@
 //! record, and keeps its layout.
 
 use sunstar_base::{ClusterVersion, NodeId, Time};
-use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, ShardMap};
+use sunstar_placement::{Command, FIRST_EPOCH, Layout, LoadForecast, META, NodeLoad, ShardMap};
 use sunstar_wire::movement::Order;
 
 use super::MasterService;
@@ -33,9 +33,9 @@ impl MasterService {
 
     fn would_concentrate_slots(&self, core: &Core) -> bool {
         let knows = core.peers.versions.newest;
-        // A single-group cluster also gets the gathered layout, so that its slots stay together when nodes join.
+        // Concentrate the slots even in a single-group cluster, so that they stay together when nodes join.
         let changes = knows.rules().gathers_in_one_group() && core.map.has_initial_owners()
-            || Layout::New.owners_after(&core.map).is_some();
+            || Layout::New.resulting_owners(&core.map).is_some();
         self.concentrates_slots && knows.rules().has_layouts() && changes
     }
 
@@ -47,7 +47,9 @@ impl MasterService {
         }
         let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
         match state.and_then(|state| Some((state, state.master.as_ref()?))) {
-            Some((state, master)) => state.should_pack || master.latest().layout == Layout::New,
+            Some((state, master)) => {
+                state.should_concentrate_slots || master.latest().layout == Layout::New
+            }
             None => {
                 core.cluster_version() == ClusterVersion::FIRST
                     && self.would_concentrate_slots(core)
@@ -63,7 +65,7 @@ impl MasterService {
         i: usize,
         node: NodeId,
         load: NodeLoad,
-    ) -> Option<Forecast> {
+    ) -> Option<LoadForecast> {
         let master = host.replicas[i].shard_master.master.as_ref()?;
         let is_settled = self.leader.has_converged(master.latest());
         let planner = &mut self.leader.planner;
@@ -79,7 +81,7 @@ impl MasterService {
     /// Concentrates the slots in few groups if that was requested at bootstrap, once the cluster version allows it.
     pub(crate) fn concentrate_initial_slots(&self, host: &mut Host, now: Time) {
         if let Some(i) = host.index_of(META)
-            && host.replicas[i].shard_master.should_pack
+            && host.replicas[i].shard_master.should_concentrate_slots
             && self.maybe_change_layout(host, now, i, Layout::New)
         {
             tracing::info!("the slots of the new cluster are gathered until spreading pays");
@@ -109,7 +111,7 @@ pub(super) fn may_propose(host: &Host, i: usize) -> bool {
     replica.is_trusted_leader()
         && replica.machine.rules().has_layouts()
         && replica.applied_index() == replica.raft.last_index()
-        && !replica.is_fenced(&host.core)
+        && !replica.is_fenced_by_recovery(&host.core)
 }
 
 /// Proposes an automatic shard master command, if that is allowed now. Returns whether it was proposed.

@@ -17,9 +17,9 @@ pub(super) struct PlacementChecks<'a> {
     pub replica: &'a Replica,
     pub core: &'a Core,
     /// Each group's progress, as its leader last reported it.
-    pub progress: &'a BTreeMap<GroupId, GroupProgress>,
+    pub group_progress: &'a BTreeMap<GroupId, GroupProgress>,
     /// The groups that have neither slots nor a majority.
-    pub lost_groups: BTreeSet<GroupId>,
+    pub lost_empty_groups: BTreeSet<GroupId>,
 }
 
 impl PlacementChecks<'_> {
@@ -34,7 +34,7 @@ impl PlacementChecks<'_> {
         if !self.replica.machine.rules().has_policy() {
             command = command.map(adapt_to_old_version).transpose()?;
         }
-        command.iter().try_for_each(|command| self.check_history_kept(command))?;
+        command.iter().try_for_each(|command| self.check_map_history_kept(command))?;
         Ok(command)
     }
 
@@ -139,14 +139,15 @@ impl PlacementChecks<'_> {
     /// What is known of a group's members may be old. So each group must have reported that it has
     /// the members which the map gives it, and the node must not be among them.
     fn check_node_drained(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
-        // Under older versions, ignore empty groups without a majority: they cannot be replaced, and block the upgrade.
+        // Older cluster versions cannot replace a slotless group that lost its majority. Ignore such a group, or it
+        // would block the upgrade.
         let skips_stranded = !self.replica.machine.rules().amends_placements();
         let blocks_removal = |info: &&GroupInfo| {
             if info.id == META {
                 return self.replica.raft.configuration().is_member(node);
             }
-            !(skips_stranded && self.lost_groups.contains(&info.id.base()))
-                && may_be_member(&self.core.directory, self.progress, info, node)
+            !(skips_stranded && self.lost_empty_groups.contains(&info.id.base()))
+                && may_be_member(&self.core.directory, self.group_progress, info, node)
         };
         match map.all_groups().find(blocks_removal) {
             Some(info) if map.draining.contains(&node) => {
@@ -160,7 +161,7 @@ impl PlacementChecks<'_> {
 
     /// Checks that a command evicts no epoch from the history that a group still needs. Only in cluster version 1 do
     /// groups fetch every epoch.
-    fn check_history_kept(&self, command: &Command) -> Result<(), GroupRefusal> {
+    fn check_map_history_kept(&self, command: &Command) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         let is_first = !replica.machine.rules().skips_epochs();
         let Some(master) = replica.shard_master.master.as_deref().filter(|_| is_first) else {
@@ -172,7 +173,7 @@ impl PlacementChecks<'_> {
             return Ok(());
         }
         let needs_epoch = |info: &&GroupInfo| {
-            let epoch = self.progress.get(&info.id).map_or(0, |at| at.epoch);
+            let epoch = self.group_progress.get(&info.id).map_or(0, |at| at.epoch);
             epoch.max(info.born.saturating_sub(1)) < oldest(&after)
         };
         let Some(info) = master.latest().groups.iter().find(needs_epoch) else { return Ok(()) };
@@ -190,7 +191,8 @@ impl PlacementChecks<'_> {
             |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
         let busy = groups.find(|it| {
-            !self.lost_groups.contains(it) && !self.progress.get(it).is_some_and(is_settled)
+            !self.lost_empty_groups.contains(it)
+                && !self.group_progress.get(it).is_some_and(is_settled)
         });
         if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
             let message = if busy == group {

@@ -9,7 +9,7 @@ use sunstar_placement::{
     FIRST_EPOCH, LayoutPlanner, META, Master, MasterView, ShardMap, Supervisor,
 };
 
-use super::reconciler::Reconciler;
+use super::reconciler::SlotReconciler;
 use crate::admin::Caller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
@@ -41,9 +41,9 @@ pub(super) struct MasterLeader {
     pub(super) term: Option<Term>,
     /// The term in which this replica proposed the shard master's first map.
     pub(super) bootstrap_term: Option<Term>,
-    /// The current or last reconciliation. Cleared on a leader change.
-    pub(super) reconciler: Option<Reconciler>,
-    /// When to run the next step of the reconciliation.
+    /// The current or last attempt to reassign slots after a forced recovery. Cleared on a leader change.
+    pub(super) reconciler: Option<SlotReconciler>,
+    /// When to run the next step of reassigning slots after a forced recovery.
     pub(super) reconcile_at: Option<Time>,
     /// Plans slot spreading from the nodes' load reports. Reset on a leader change.
     pub(super) planner: LayoutPlanner,
@@ -52,7 +52,7 @@ pub(super) struct MasterLeader {
     /// The idle groups that seem to lack a majority, and since when. Cleared on a leader change.
     pub(super) quorumless_since: BTreeMap<GroupId, Time>,
     /// When the idle groups are next checked for a lost majority; `None` while no check is needed.
-    pub(super) idle_check_at: Option<Time>,
+    pub(super) idle_group_check_at: Option<Time>,
     /// The authors and times of manual group changes, oldest first. Cleared on a leader change.
     change_authors: VecDeque<(GroupId, String, Time)>,
 }
@@ -86,7 +86,7 @@ impl MasterLeader {
         self.change_authors.clear();
         (self.planner, self.supervisor) = Default::default();
         (self.reconciler, self.reconcile_at) = (None, None);
-        (self.quorumless_since, self.idle_check_at) = Default::default();
+        (self.quorumless_since, self.idle_group_check_at) = Default::default();
         self.term = leads;
         leads.is_some()
     }
@@ -137,7 +137,7 @@ impl MasterLeader {
         self.sent_maps.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
     }
 
-    /// Whether every group of the initial map has reported that it began its first epoch.
+    /// Whether every group of the initial shard map has reported adopting a map, and so has created its slots.
     pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
         let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
         first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
@@ -182,14 +182,14 @@ impl MasterLeader {
     }
 }
 
-/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `settled_groups` is the result
+/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `converged_groups` is the result
 /// of [`MasterLeader::converged_groups`] for the newest map.
 pub(super) fn build_supervisor_view<'a>(
     host: &Host,
     i: usize,
     master: &'a Master,
-    settled_groups: &'a BTreeSet<GroupId>,
+    converged_groups: &'a BTreeSet<GroupId>,
 ) -> MasterView<'a> {
     let version = host.replicas[i].machine.version();
-    MasterView { master, version, leader: host.core.config.node, settled_groups }
+    MasterView { master, version, leader: host.core.config.node, converged_groups }
 }

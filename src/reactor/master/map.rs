@@ -30,7 +30,7 @@ use crate::convert::map::{decode_map, encode_map};
 use crate::core::Core;
 use crate::effects::{CoreMessage, MapWrite};
 use crate::host::Host;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 
 /// The time after which a map that is not durable yet is overdue.
 const MAP_WRITE_TIMEOUT: Micros = Micros::from_millis(500);
@@ -45,7 +45,7 @@ impl MasterService {
     pub(crate) fn receive_map(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         now: Time,
         epoch: u64,
         bytes: &[u8],
@@ -63,17 +63,17 @@ impl MasterService {
             Err(error) => return tracing::warn!(epoch, %error, "a shard map is refused"),
         }
         let write = MapWrite { epoch, bytes: bytes.to_vec() };
-        if self.maps.unpersisted.replace(write.clone()).is_none() {
+        if self.maps.unpersisted_map.replace(write.clone()).is_none() {
             self.maps.writing_since = now;
         }
         self.maps.write_to_issue = Some(write);
     }
 
-    fn broadcast_overdue_map(&self, host: &mut Host, movement: &mut Movement, now: Time) {
+    fn broadcast_overdue_map(&self, host: &mut Host, movement: &mut SlotMover, now: Time) {
         let is_overdue = self.maps.writing_since + MAP_WRITE_TIMEOUT <= now;
         let is_new =
             |write: &&MapWrite| is_overdue && write.epoch > host.core.migration_map().epoch;
-        let overdue = self.maps.unpersisted.as_ref().filter(is_new).cloned();
+        let overdue = self.maps.unpersisted_map.as_ref().filter(is_new).cloned();
         let Some(MapWrite { bytes, .. }) = overdue else {
             return;
         };
@@ -85,7 +85,7 @@ impl MasterService {
     pub(crate) fn handle_map_message(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         now: Time,
         from: NodeId,
         epoch: u64,
@@ -114,8 +114,7 @@ impl MasterService {
         }
     }
 
-    /// Compares maps again with a node that came up or whose link was reset: it may have missed
-    /// one.
+    /// Exchanges shard map epochs with a node that came up or reconnected, because it may have missed a map.
     pub(crate) fn resync_map_with(&mut self, core: &mut Core, node: NodeId) {
         self.leader.reset_map_state(node);
         resend_map_epoch(core, node);
@@ -123,7 +122,7 @@ impl MasterService {
 }
 
 /// Starts using a map for slot migration although it is not durable yet. Core 0 has verified `bytes`.
-pub(crate) fn use_overdue_map(host: &mut Host, movement: &mut Movement, bytes: &[u8]) {
+pub(crate) fn use_overdue_map(host: &mut Host, movement: &mut SlotMover, bytes: &[u8]) {
     let map = decode_map(bytes).expect("core 0 has read it");
     if map.epoch > host.core.migration_map().epoch {
         host.core.overdue_map = Some(Rc::new(map));
@@ -132,7 +131,7 @@ pub(crate) fn use_overdue_map(host: &mut Host, movement: &mut Movement, bytes: &
 }
 
 /// Makes this node's group leaders resend their progress, which group 0's current leader may not have.
-pub(super) fn resend_progress(host: &mut Host, movement: &mut Movement) {
+pub(super) fn resend_progress(host: &mut Host, movement: &mut SlotMover) {
     let bytes = encode_map(&host.core.map);
     send_map_to_cores(&mut host.core, &bytes);
     movement.resend_progress(host);

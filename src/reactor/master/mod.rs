@@ -56,15 +56,16 @@ pub(crate) struct MasterService {
     sends_reports: bool,
     /// Whether a cluster that this node bootstraps starts with its slots concentrated in few groups.
     concentrates_slots: bool,
-    /// If a cluster that this node bootstraps gets a supervision policy: whether that policy rebalances.
-    pub(crate) initial_balancing: Option<bool>,
+    /// Whether a cluster that this node bootstraps rebalances automatically; `None` if it gets no placement policy.
+    pub(crate) auto_balance_at_bootstrap: Option<bool>,
 }
 
 impl MasterService {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let MasterLeader { resend_at, reconcile_at, idle_check_at, supervisor, .. } = &self.leader;
+        let MasterLeader { resend_at, reconcile_at, idle_group_check_at, supervisor, .. } =
+            &self.leader;
         let (replan_at, admit_at) = (supervisor.replan_due_at(), self.admission_check_at);
-        let deadlines = [*resend_at, *reconcile_at, *idle_check_at, replan_at, admit_at];
+        let deadlines = [*resend_at, *reconcile_at, *idle_group_check_at, replan_at, admit_at];
         let due = deadlines.into_iter().flatten().min();
         if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }
@@ -76,12 +77,12 @@ impl MasterService {
     }
 
     pub(crate) fn writing_epoch(&self) -> Option<u64> {
-        self.maps.unpersisted.as_ref().map(|write| write.epoch)
+        self.maps.unpersisted_map.as_ref().map(|write| write.epoch)
     }
 
     /// Records that the map of `epoch` is durable. Returns its bytes, unless a newer map has arrived meanwhile.
     pub(crate) fn finish_map_write(&mut self, epoch: u64) -> Option<Vec<u8>> {
-        self.maps.unpersisted.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
+        self.maps.unpersisted_map.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
     }
 
     pub(crate) fn adopt_map(&mut self, core: &mut Core, map: ShardMap) {
@@ -98,8 +99,8 @@ impl MasterService {
 #[derive(Debug, Default)]
 struct PendingMaps {
     /// The newest map received, until it is durable.
-    unpersisted: Option<MapWrite>,
-    /// Since when some map has been waiting to become durable.
+    unpersisted_map: Option<MapWrite>,
+    /// The time since which a received shard map has been waiting to be written to disk.
     writing_since: Time,
     /// The map to put into `Effects::map_write` at the end of the event-loop turn.
     write_to_issue: Option<MapWrite>,

@@ -2,7 +2,7 @@
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Micros, Time};
-use sunstar_placement::{Master, Reconciliation, ShardMap, SlotRange};
+use sunstar_placement::{Master, ShardMap, SlotRange, SlotReconciliation};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{InventoryReport, SlotAssignment};
 
@@ -15,26 +15,26 @@ const ANSWER_TIMEOUT: Micros = Micros::from_secs(5);
 /// How often to log the groups that have not answered.
 pub(super) const LOG_INTERVAL: Micros = Micros::from_secs(5);
 
-/// One attempt at reconciling all groups.
+/// One attempt to decide which group owns each slot after a forced recovery from a lost quorum.
 #[derive(Debug)]
-pub(super) struct Reconciler {
-    pub(super) stage: Stage,
+pub(super) struct SlotReconciler {
+    pub(super) stage: ReconcileStage,
     /// The ID of this attempt, which answers must carry; never 0.
-    pub(super) round: u64,
+    pub(super) attempt_id: u64,
     begun_at: Time,
     /// When to next query the groups, and when to next log those that have not answered.
     pub(super) next_query_at: Time,
     pub(super) next_log_at: Time,
-    /// The number of times that the groups were queried in this stage.
+    /// The number of times that the groups were asked for their slots in this stage, for the retry backoff.
     pub(super) attempts: u32,
-    /// The last answer of each group.
+    /// Each group's latest report of the slots that it holds.
     pub(super) inventories: VecMap<GroupId, InventoryReport>,
 }
 
 #[derive(Debug)]
-pub(super) enum Stage {
-    Probing,
-    Collecting,
+pub(super) enum ReconcileStage {
+    ProbingGroups,
+    CollectingSlots,
     /// The `Reconcile` command was proposed at this log index.
     Proposed(Index, ReconcileOutcome),
     Decided(ReconcileOutcome),
@@ -42,29 +42,31 @@ pub(super) enum Stage {
 
 #[derive(Clone, Debug)]
 pub(super) struct ReconcileOutcome {
-    /// The epoch from which groups resume. No group is beyond it, and the next map has the following epoch.
+    /// The shard map epoch at which all groups resume. No group is beyond it, and the next map has the following epoch.
     pub(super) epoch: u64,
-    pub(super) reconciliation: Reconciliation,
+    pub(super) reconciliation: SlotReconciliation,
     /// The transactions that may be partly applied. They are logged once the outcome is committed.
     pub(super) torn_transactions: Vec<TornTransaction>,
 }
 
-impl Reconciler {
-    pub(super) fn new(now: Time, round: u64) -> Self {
-        let (stage, inventories, next_log_at) = (Stage::Probing, VecMap::new(), now + LOG_INTERVAL);
-        let round = round.max(1);
+impl SlotReconciler {
+    pub(super) fn new(now: Time, attempt_id: u64) -> Self {
+        let (stage, inventories, next_log_at) =
+            (ReconcileStage::ProbingGroups, VecMap::new(), now + LOG_INTERVAL);
+        let attempt_id = attempt_id.max(1);
         let (begun_at, next_query_at) = (now, now);
-        Self { stage, round, begun_at, next_query_at, attempts: 0, next_log_at, inventories }
+        Self { stage, attempt_id, begun_at, next_query_at, attempts: 0, next_log_at, inventories }
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        matches!(self.stage, Stage::Probing | Stage::Collecting)
+        matches!(self.stage, ReconcileStage::ProbingGroups | ReconcileStage::CollectingSlots)
     }
 
-    /// The groups of `map` whose answer is missing at this stage.
+    /// Returns the groups of `map` that have not reported their slots for the current stage of the reconciliation.
     pub(super) fn missing_groups(&self, map: &ShardMap) -> Vec<GroupId> {
-        let counts =
-            |it: &InventoryReport| matches!(self.stage, Stage::Probing) || it.round == self.round;
+        let counts = |it: &InventoryReport| {
+            matches!(self.stage, ReconcileStage::ProbingGroups) || it.round == self.attempt_id
+        };
         let groups = map.groups.iter().map(|info| info.id);
         groups.filter(|group| !self.inventories.get(group).is_some_and(counts)).collect()
     }
@@ -83,15 +85,16 @@ impl Reconciler {
         now < self.begun_at + ANSWER_TIMEOUT
     }
 
-    /// Returns the slots that `group` keeps, once the outcome is decided.
+    /// Returns the slots that `group` keeps after a forced recovery; `None` until the shard master has decided.
     pub(super) fn slots_of(&self, group: GroupId) -> Option<SlotAssignment> {
-        let Stage::Decided(ReconcileOutcome { epoch, reconciliation, .. }) = &self.stage else {
+        let ReconcileStage::Decided(ReconcileOutcome { epoch, reconciliation, .. }) = &self.stage
+        else {
             return None;
         };
         let mut slots = to_slot_runs(&reconciliation.owners);
         slots.retain(|run| run.group == group);
         let halt_index = self.inventories.get(&group)?.halt_index;
-        Some(SlotAssignment { epoch: *epoch, round: self.round, halt_index, slots })
+        Some(SlotAssignment { epoch: *epoch, round: self.attempt_id, halt_index, slots })
     }
 }
 

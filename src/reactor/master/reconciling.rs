@@ -11,8 +11,8 @@
 //!  a group    Recovered: serves nothing     Halt: its inventory                  Settle: serves its award
 //! ```
 //! Inventories are all true at one moment, because no slot changes its state in a halted group (`movement::halt`). The
-//! newest copy of each slot is kept (`placement::Reconciliation`), and ordinary moves then bring it where the map wants
-//! it. The roll call (`Stage::Probing`) comes first so that a group that is down holds up no move between others. On
+//! newest copy of each slot is kept (`placement::SlotReconciliation`), and ordinary moves then bring it where the map wants
+//! it. The roll call (`ReconcileStage::ProbingGroups`) comes first so that a group that is down holds up no move between others. On
 //! the wire, the request for an inventory is `Message::Census`.
 //!
 //! Nothing of a reconciliation is durable but its epoch and its losses. A halted group asks until it is settled, and a
@@ -25,23 +25,25 @@
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, NodeId, Time, WallTime};
-use sunstar_placement::{LostSlots, META, Master, Reconciliation, ShardMap};
+use sunstar_placement::{LostSlots, META, Master, ShardMap, SlotReconciliation};
 use sunstar_wire::movement::{InventoryReport, Message, Order};
 
 use super::MasterService;
-use super::reconciler::{LOG_INTERVAL, ReconcileOutcome, Reconciler, Stage, to_slot_runs};
+use super::reconciler::{
+    LOG_INTERVAL, ReconcileOutcome, ReconcileStage, SlotReconciler, to_slot_runs,
+};
 use super::torn_transactions::TornTransaction;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::movement::paths::Route;
 use crate::state::master::MasterDecision;
 
-/// The pauses before the groups that have not answered are asked again.
+/// The backoff between queries to the groups that have not yet reported which slots they hold.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
-/// How many epochs a recovered shard master skips to get ahead of any map that an unreachable node may have.
+/// The map epochs skipped after a forced recovery, to get ahead of any map that an unreachable node may have.
 const RECOVERY_EPOCH_JUMP: u64 = 1_000;
 
 impl MasterService {
@@ -49,17 +51,17 @@ impl MasterService {
     pub(super) fn handle_inventory(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         now: Time,
         i: usize,
         answer: &InventoryReport,
     ) {
         let group = answer.group;
-        let master = self.reconciling_master(host, i);
+        let master = self.master_if_can_reconcile(host, i);
         if master.is_none_or(|it| newest_map(&host.core, it).group(group).is_none()) {
             return;
         }
-        let is_counted = |reconciler: &Reconciler| {
+        let is_counted = |reconciler: &SlotReconciler| {
             let known = reconciler.inventories.get(&group);
             known.is_some_and(|it| (it.round, it.halt_index) == (answer.round, answer.halt_index))
         };
@@ -68,8 +70,8 @@ impl MasterService {
             Some(reconciler) if is_counted(reconciler) => {
                 return self.send_slots(host, movement, now, group);
             }
-            // The group asks again once the proposed outcome is applied.
-            Some(Reconciler { stage: Stage::Proposed(..), .. }) => return,
+            // A slot assignment is already proposed, so ignore this report. The group asks again once that is applied.
+            Some(SlotReconciler { stage: ReconcileStage::Proposed(..), .. }) => return,
             _ if answer.halt_index == Index::ZERO => return,
             _ => self.begin_reconciliation(host, now, i),
         }
@@ -78,7 +80,8 @@ impl MasterService {
         leader.reconcile_at = Some(now);
     }
 
-    /// After group 0 applied entries: schedules sending a committed outcome, or starts a reconciliation if needed.
+    /// After the shard master's group applied entries: starts reassigning slots if a forced recovery requires it, or
+    /// schedules sending the committed assignment to the groups.
     pub(super) fn update_reconciliation(
         &mut self,
         host: &mut Host,
@@ -89,7 +92,7 @@ impl MasterService {
         let applied = host.replicas[i].applied_index();
         let leader = &mut self.leader;
         if let Some(reconciler) = &mut leader.reconciler
-            && let Stage::Proposed(index, outcome) = &reconciler.stage
+            && let ReconcileStage::Proposed(index, outcome) = &reconciler.stage
             && *index <= applied
         {
             if decisions.iter().any(|it| it.index == *index && it.result.is_ok()) {
@@ -101,29 +104,29 @@ impl MasterService {
                 for torn in &outcome.torn_transactions {
                     tracing::warn!(epoch = outcome.epoch + 1, "{torn}");
                 }
-                reconciler.stage = Stage::Decided(outcome.clone());
+                reconciler.stage = ReconcileStage::Decided(outcome.clone());
                 leader.reconcile_at = Some(now);
             } else {
                 leader.reconciler = None;
             }
         }
-        let is_over = |it: &Reconciler| matches!(it.stage, Stage::Decided(_));
+        let is_over = |it: &SlotReconciler| matches!(it.stage, ReconcileStage::Decided(_));
         let is_idle =
             leader.reconcile_at.is_none() && leader.reconciler.as_ref().is_none_or(is_over);
         let is_needed = |master| needs_reconciliation(host, i, master);
-        if is_idle && self.reconciling_master(host, i).is_some_and(is_needed) {
+        if is_idle && self.master_if_can_reconcile(host, i).is_some_and(is_needed) {
             self.begin_reconciliation(host, now, i);
         }
     }
 
-    /// Takes the reconciliation a step further, if that is due.
-    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+    /// Runs the next step, if due, of deciding which group owns each slot after a forced recovery.
+    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
         if self.leader.reconcile_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         let Some(i) = host.index_of(META) else { return };
         let Some(mut reconciler) = self.leader.reconciler.take() else { return };
-        let Some(master) = self.reconciling_master(host, i).cloned() else { return };
+        let Some(master) = self.master_if_can_reconcile(host, i).cloned() else { return };
         if reconciler.is_waiting()
             && !self.advance_reconciliation(host, movement, now, i, &master, &mut reconciler)
         {
@@ -139,7 +142,7 @@ impl MasterService {
 
     /// Returns the shard master if this replica leads it, has applied all entries of earlier terms, and has a version
     /// that supports reconciliation.
-    fn reconciling_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
+    fn master_if_can_reconcile<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.term == Some(replica.raft.term()) && replica.is_trusted_leader();
         let is_current = replica.has_applied_own_term();
@@ -152,7 +155,7 @@ impl MasterService {
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.clock(now).0).u64(..);
         let round = round.wrapping_add(host.core.next_id());
-        self.leader.reconciler = Some(Reconciler::new(now, round));
+        self.leader.reconciler = Some(SlotReconciler::new(now, round));
         self.leader.reconcile_at = Some(now);
     }
 
@@ -161,11 +164,11 @@ impl MasterService {
     fn advance_reconciliation(
         &self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         now: Time,
         i: usize,
         master: &Master,
-        reconciler: &mut Reconciler,
+        reconciler: &mut SlotReconciler,
     ) -> bool {
         let map = newest_map(&host.core, master).clone();
         reconciler.inventories.retain(|&group, _| map.group(group).is_some());
@@ -175,27 +178,31 @@ impl MasterService {
         let is_suspect = needs_reconciliation(host, i, master);
         let nodes =
             if is_suspect { self.unconfirmed(&host.core, reconciler, &map) } else { Vec::new() };
-        let early = host.replicas[i].slots.legacy_recovery().map(<[_]>::to_vec);
+        let early = host.replicas[i].slots.legacy_lost_groups().map(<[_]>::to_vec);
         let is_complete = groups.is_empty()
             && early.is_none()
             && (nodes.is_empty() || !reconciler.is_within_timeout(now))
             && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
-        if is_complete && matches!(reconciler.stage, Stage::Probing) {
+        if is_complete && matches!(reconciler.stage, ReconcileStage::ProbingGroups) {
             (reconciler.stage, reconciler.next_query_at, reconciler.attempts) =
-                (Stage::Collecting, now, 0);
-            // If no epoch may be lost and no group is halted, a stale message started this reconciliation needlessly.
+                (ReconcileStage::CollectingSlots, now, 0);
+            // If no shard map can have been lost and no group has halted its slot moves, a stale message started this
+            // reconciliation, so end it.
             return is_suspect
                 || reconciler.inventories.values().any(|it| it.halt_index > Index::ZERO);
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { RECOVERY_EPOCH_JUMP };
-            propose_outcome(host, now, i, master, reconciler, (&map, skipped), lost_groups);
+            propose_slot_assignment(host, now, i, master, reconciler, (&map, skipped), lost_groups);
         }
         if now >= reconciler.next_query_at {
             reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.attempts);
             reconciler.attempts = reconciler.attempts.saturating_add(1);
-            let round =
-                if matches!(reconciler.stage, Stage::Collecting) { reconciler.round } else { 0 };
+            let round = if matches!(reconciler.stage, ReconcileStage::CollectingSlots) {
+                reconciler.attempt_id
+            } else {
+                0
+            };
             for &group in &groups {
                 let query = Message::Census { round };
                 movement.send_message(host, now, META, group, Route::All, &query);
@@ -215,8 +222,9 @@ impl MasterService {
     }
 
     /// Returns the nodes that may have a newer map than `map`, except those that a forced recovery removed from a group.
-    fn unconfirmed(&self, core: &Core, reconciler: &Reconciler, map: &ShardMap) -> Vec<NodeId> {
-        let recovered = reconciler.inventories.values().filter(|it| it.inventory.is_recovered);
+    fn unconfirmed(&self, core: &Core, reconciler: &SlotReconciler, map: &ShardMap) -> Vec<NodeId> {
+        let recovered =
+            reconciler.inventories.values().filter(|it| it.inventory.is_force_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
             let known = core.directory.find(group).filter(|known| known.has_had_leader());
@@ -232,7 +240,7 @@ impl MasterService {
         others.filter(is_unconfirmed).collect()
     }
 
-    fn send_slots(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
+    fn send_slots(&self, host: &mut Host, movement: &mut SlotMover, now: Time, group: GroupId) {
         if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.slots_of(group)) {
             movement.send_message(host, now, META, group, Route::LastKnown, &Message::Award(award));
         }
@@ -242,7 +250,7 @@ impl MasterService {
 /// Whether the shard master may have lost map epochs, so that slot ownership must be reconciled.
 fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
     master.pending_recovery().is_some()
-        || host.replicas[i].slots.legacy_recovery().is_some()
+        || host.replicas[i].slots.legacy_lost_groups().is_some()
         || master.latest().epoch < host.core.migration_map().epoch
 }
 
@@ -251,12 +259,12 @@ fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
     if here.epoch > master.latest().epoch { here } else { master.latest() }
 }
 
-fn propose_outcome(
+fn propose_slot_assignment(
     host: &mut Host,
     now: Time,
     i: usize,
     master: &Master,
-    reconciler: &mut Reconciler,
+    reconciler: &mut SlotReconciler,
     (newest, skipped): (&ShardMap, u64),
     lost_groups: Vec<GroupId>,
 ) {
@@ -268,7 +276,7 @@ fn propose_outcome(
         return;
     }
     let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
-    let mut reconciliation = Reconciliation::new(&inventories.collect(), next.latest());
+    let mut reconciliation = SlotReconciliation::new(&inventories.collect(), next.latest());
     let traces = reconciler.inventories.iter().map(|(&group, it)| (group, &it.txn_records[..]));
     let torn_transactions = TornTransaction::find(traces, &reconciliation);
     reconciliation
@@ -282,8 +290,10 @@ fn propose_outcome(
         torn_slots: to_slot_runs(&reconciliation.losses.partly_applied),
     };
     if let Ok((_, index)) = host.propose_control(now, i, &order) {
-        reconciler.stage =
-            Stage::Proposed(index, ReconcileOutcome { epoch, reconciliation, torn_transactions });
+        reconciler.stage = ReconcileStage::Proposed(
+            index,
+            ReconcileOutcome { epoch, reconciliation, torn_transactions },
+        );
     }
 }
 

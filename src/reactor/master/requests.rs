@@ -14,7 +14,7 @@ use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::host::Host;
 use crate::messages::admin::{GroupError, refusal};
 use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::movement::paths::{MessageOrigin, Route};
 use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::MasterDecision;
@@ -82,19 +82,19 @@ impl MasterService {
         }
     }
 
-    /// Handles a message from another group's leader: a question about an epoch, its progress or
-    /// inventory, or a manual change.
-    pub(crate) fn receive(
+    /// Handles a data group's message to the shard master: a query for a map epoch, a report of its migration progress
+    /// or its slots, or a manual membership change.
+    pub(crate) fn handle_group_message(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         now: Time,
         i: usize,
         origin: Option<MessageOrigin>,
         message: &Message<'_>,
     ) {
         let replica = &host.replicas[i];
-        if replica.is_quarantined() || replica.is_fenced(&host.core) {
+        if replica.is_quarantined() || replica.is_fenced_by_recovery(&host.core) {
             return;
         }
         match *message {
@@ -139,7 +139,7 @@ impl MasterService {
     }
 
     /// Resends the map to the nodes that have not confirmed it, if that is due.
-    pub(crate) fn resend_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+    pub(crate) fn resend_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
         if self.leader.resend_at.is_some_and(|at| at <= now)
             && let Some(i) = host.index_of(META)
         {
@@ -160,8 +160,9 @@ impl MasterService {
         }
         let map = encode_map(&self.bootstrap_map(&host.core));
         // A cluster capped at an older version gets no initial policy. Like any upgraded cluster, it must opt in.
-        let auto_rebalance =
-            self.initial_balancing.filter(|_| host.core.peers.versions.newest.rules().has_policy());
+        let auto_rebalance = self
+            .auto_balance_at_bootstrap
+            .filter(|_| host.core.peers.versions.newest.rules().has_policy());
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
         }
@@ -171,7 +172,7 @@ impl MasterService {
     pub(crate) fn after_apply(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         admin: &mut AdminRequests,
         users: &mut UserReplicator,
         now: Time,
@@ -181,7 +182,7 @@ impl MasterService {
             return;
         }
         let replica = &mut host.replicas[i];
-        let decisions = std::mem::take(&mut replica.shard_master.decisions);
+        let decisions = std::mem::take(&mut replica.shard_master.applied_results);
         let leads = replica.is_trusted_leader().then(|| replica.raft.term());
         if self.leader.update_term(leads) {
             resend_progress(host, movement);
@@ -201,7 +202,7 @@ impl MasterService {
         self.distribute_map(host, movement, now, i);
     }
 
-    /// Answers the requests whose entries were applied or replaced.
+    /// Answers the admin requests whose log entries were applied, or overwritten by another leader.
     fn answer_applied(
         &mut self,
         host: &mut Host,
@@ -233,7 +234,7 @@ impl MasterService {
     }
 
     /// Passes the newest map to this node and, on the leader, to all nodes that are up.
-    fn distribute_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time, i: usize) {
+    fn distribute_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time, i: usize) {
         self.leader.resend_at = None;
         let replica = &host.replicas[i];
         let Some(epoch) = replica.shard_master.epoch().filter(|_| !replica.is_quarantined()) else {

@@ -22,7 +22,7 @@ use super::MasterService;
 use super::arranging::may_propose;
 use super::checks::{known_incarnations, may_be_member};
 use super::leader::MasterLeader;
-use super::reconciler::Reconciler;
+use super::reconciler::SlotReconciler;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
@@ -44,21 +44,21 @@ impl MasterService {
     /// If a check is due, finds the idle groups that have lost their majority, and proposes their replacement.
     pub(crate) fn check_idle_groups(&mut self, host: &mut Host, now: Time) {
         let leader = &mut self.leader;
-        if leader.idle_check_at.take_if(|at| *at <= now).is_none() {
+        if leader.idle_group_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         let Some(i) = host.index_of(META) else { return };
         let (core, replica) = (&host.core, &host.replicas[i]);
         let Some(master) = replica.shard_master.master.as_deref() else { return };
-        leader.find_stranded(core, now, master.latest());
-        leader.idle_check_at =
+        leader.find_quorumless_groups(core, now, master.latest());
+        leader.idle_group_check_at =
             (!leader.quorumless_since.is_empty()).then_some(now + IDLE_GROUP_CHECK_INTERVAL);
         let groups = leader.groups_to_replace(core, now, master);
         if groups.is_empty() || !replica.machine.rules().amends_placements() {
             return;
         }
         if !may_propose(host, i) {
-            leader.idle_check_at = Some(now + REPLACE_RETRY_DELAY);
+            leader.idle_group_check_at = Some(now + REPLACE_RETRY_DELAY);
             return;
         }
         let mut up = known_incarnations(master.latest(), core);
@@ -79,14 +79,14 @@ impl MasterLeader {
     /// Schedules a check of idle groups for lost quorums, unless all nodes are up and all groups match `map`.
     pub(super) fn watch_idle_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
         if self.term.is_some()
-            && self.idle_check_at.is_none()
+            && self.idle_group_check_at.is_none()
             && (down_nodes(core, map).next().is_some() || !self.has_converged(map))
         {
-            self.idle_check_at = Some(now + IDLE_GROUP_CHECK_INTERVAL);
+            self.idle_group_check_at = Some(now + IDLE_GROUP_CHECK_INTERVAL);
         }
     }
 
-    fn find_stranded(&mut self, core: &Core, now: Time, map: &ShardMap) {
+    fn find_quorumless_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
         let owners = map.owning_groups();
         let last_return = map.nodes.iter().filter_map(|it| core.peers.up_since(it.id)).max();
         let mut suspects = BTreeMap::new();
@@ -118,7 +118,7 @@ impl MasterLeader {
         };
         // Wait for any reconciliation: a recovered group may have lost a slot of which an unreachable group has a copy.
         if !others.iter().all(is_settled)
-            || self.reconciler.as_ref().is_some_and(Reconciler::is_waiting)
+            || self.reconciler.as_ref().is_some_and(SlotReconciler::is_waiting)
         {
             return Vec::new();
         }
@@ -129,7 +129,7 @@ impl MasterLeader {
                 map.draining.iter().any(is_member)
             })
         };
-        // Do not wait for the group to recover if it blocks the admission of a new disk, or if no node is down.
+        // Replace a group that lacks a quorum at once if it blocks the admission of a new disk, or if no node is down.
         let is_waiting_vain = self.supervisor.rejects_any_peer(core.config.node)
             || down_nodes(core, map).next().is_none();
         let repairs = policy.replace_after_s > 0

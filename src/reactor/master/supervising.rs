@@ -14,7 +14,7 @@ impl MasterService {
     ///
     /// Otherwise changes of the map would pass unchecked until the first report.
     pub(crate) fn enable_supervision(&mut self, balances: bool) {
-        (self.sends_reports, self.initial_balancing) = (true, Some(balances));
+        (self.sends_reports, self.auto_balance_at_bootstrap) = (true, Some(balances));
     }
 
     /// On group 0's leader: records a node's status report, and returns the supervisor's response.
@@ -52,7 +52,7 @@ impl MasterService {
         let settled = &self.leader.converged_groups(master.latest());
         let view = build_supervisor_view(host, i, master, settled);
         let Some(mut command) = self.leader.supervisor.replan(now, wall, view) else { return };
-        command.set_founders(&known_incarnations(master.latest(), &host.core));
+        command.set_incarnations(&known_incarnations(master.latest(), &host.core));
         if try_propose_command(host, now, i, &command)
             && let Command::Take(Step { reason: why, .. }) = command.base()
         {

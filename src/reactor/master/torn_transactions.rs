@@ -16,7 +16,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use sunstar_base::{GroupId, Slot, SlotSet};
-use sunstar_placement::{LostSlots, Reconciliation, slots_text};
+use sunstar_placement::{LostSlots, SlotReconciliation, slots_text};
 use sunstar_txn::Transaction;
 use sunstar_txn::traces::{self, Trace};
 
@@ -24,10 +24,10 @@ use sunstar_txn::traces::{self, Trace};
 #[derive(Clone, Debug)]
 pub(super) struct TornTransaction {
     transaction: Transaction,
-    /// The transaction's slots besides its primary slot, if a decision was found.
+    /// The transaction's slots other than its primary slot, if a record of its two-phase commit decision was found.
     decided_slots: Option<BTreeSet<Slot>>,
     /// The ranges of prepared slots, each with a description of its pending writes.
-    prepares: Vec<(RangeInclusive<Slot>, String)>,
+    prepared_writes: Vec<(RangeInclusive<Slot>, String)>,
     /// The slots that may lack the transaction's writes.
     suspect_slots: BTreeSet<Slot>,
 }
@@ -36,11 +36,11 @@ impl TornTransaction {
     /// Finds the transactions that may be partly applied, from the transaction records (`traces`) of each group.
     pub(super) fn find<'a>(
         traces: impl Iterator<Item = (GroupId, &'a [u8])>,
-        reconciliation: &Reconciliation,
+        reconciliation: &SlotReconciliation,
     ) -> Vec<Self> {
         let mut all = BTreeMap::new();
         for (group, bytes) in traces {
-            // Only the surviving copy of a slot counts, because the other copies are deleted with their records.
+            // Use only the transaction records of the group that keeps the slot, because other groups delete their copies.
             let is_kept = |slot| reconciliation.owner_of(slot) == group;
             for (transaction, trace) in traces::decode(bytes) {
                 let known = all.entry(transaction.nonce).or_insert_with(|| Self::new(transaction));
@@ -63,7 +63,7 @@ impl TornTransaction {
         Self {
             transaction,
             decided_slots: None,
-            prepares: Vec::new(),
+            prepared_writes: Vec::new(),
             suspect_slots: BTreeSet::new(),
         }
     }
@@ -72,9 +72,10 @@ impl TornTransaction {
         let primary = self.transaction.home;
         match trace {
             Trace::Hold { first, last, writes } if is_kept(first) => {
-                self.prepares.push((first..=last, writes));
+                self.prepared_writes.push((first..=last, writes));
             }
-            // The decision of a transaction over slot ranges lists only each range's first slot, so assume all slots.
+            // The commit decision of a transaction over slot ranges records only each range's first slot, so assume all
+            // slots.
             Trace::Decision(_) if is_kept(primary) && self.transaction.is_wide() => {
                 self.decided_slots = Some(Slot::all().filter(|&slot| slot != primary).collect());
             }
@@ -86,8 +87,10 @@ impl TornTransaction {
     }
 
     fn prepared_slots(&self) -> BTreeSet<Slot> {
-        let numbers =
-            self.prepares.iter().flat_map(|(run, _)| run.start().number()..=run.end().number());
+        let numbers = self
+            .prepared_writes
+            .iter()
+            .flat_map(|(run, _)| run.start().number()..=run.end().number());
         numbers.filter_map(Slot::new).collect()
     }
 
@@ -117,7 +120,7 @@ impl fmt::Display for TornTransaction {
                 "slots {suspect} discard its writes, but it may have committed in slot {primary} and others"
             )?;
         }
-        for (run, writes) in self.prepares.iter().filter(|(_, writes)| !writes.is_empty()) {
+        for (run, writes) in self.prepared_writes.iter().filter(|(_, writes)| !writes.is_empty()) {
             let slots = slots_text([(run.start().number(), run.end().number())]);
             write!(f, "; held in {slots}: {writes}")?;
         }
@@ -149,7 +152,7 @@ mod tests {
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
         let losses =
             LostSlots { emptied_slots: vec![(lost, lost, GroupId(1))], ..LostSlots::default() };
-        let outcome = Reconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
+        let outcome = SlotReconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
         let torn = TornTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
         torn.iter().flat_map(|it| &it.suspect_slots).map(|it| it.number()).collect()
     }

@@ -42,7 +42,7 @@ impl MasterService {
         }
     }
 
-    /// Proposes `Raise` in the groups led here that need a version upgrade.
+    /// Proposes a cluster version upgrade in each group led here that needs one.
     pub(crate) fn raise_versions(&mut self, host: &mut Host, now: Time) {
         if self.pending_upgrades.is_empty() {
             return;
@@ -58,7 +58,7 @@ impl MasterService {
         }
     }
 
-    /// Returns the `Raise` entry to propose, if the group is led here and can be upgraded now.
+    /// Returns the control command that raises the group's cluster version, if it is led here and can upgrade now.
     fn next_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
         let (applied, _) = replica.last_applied_in_log();
@@ -73,20 +73,23 @@ impl MasterService {
         }
         // A group of the initial map must create its slots before it upgrades, because only version 1 can create them.
         let joined = || host.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
-        let version = host.core.target_version();
+        let version = host.core.target_cluster_version();
         let may_upgrade =
-            replica.slots.has_first_epoch() || joined() || replica.must_repeat_recovery(version);
+            replica.slots.has_adopted_map() || joined() || replica.must_repeat_recovery(version);
         let wanted = version > replica.machine.version() && may_upgrade;
         wanted.then_some(Order::Raise { epoch: 0, version })
     }
 
-    /// Returns the upgrade to the highest version that all nodes support, if that is not in force yet. It waits until
-    /// all slots are created, because afterwards the shard master may forget the first epoch.
+    /// Returns the command that upgrades to the highest cluster version that all nodes support, if not active yet. It
+    /// waits until all slots are created, because afterwards the shard master may forget the first shard map.
     fn next_cluster_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let map = host.replicas[i].shard_master.master.as_ref()?.latest();
         // After `recover-quorum` this log may lack a version that is in force, and lost nodes never report theirs.
-        if host.core.target_version() > host.replicas[i].machine.version() {
-            return Some(Order::Raise { epoch: map.epoch, version: host.core.target_version() });
+        if host.core.target_cluster_version() > host.replicas[i].machine.version() {
+            return Some(Order::Raise {
+                epoch: map.epoch,
+                version: host.core.target_cluster_version(),
+            });
         }
         let version = common_version(&host.core, map);
         let current = host.replicas[i].machine.version();
@@ -118,7 +121,7 @@ pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
 
 /// Returns the version that groups have or are about to upgrade to. A new cluster starts at version 1, which its first
 /// clients should not see.
-pub(crate) fn imminent_version(core: &Core, now: Time) -> ClusterVersion {
+pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion {
     let (peers, map) = (&core.peers, &core.map);
     let last_up_at = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
     if last_up_at.is_none_or(|at| now < at + UPGRADE_TIME_MAX) {
@@ -150,24 +153,24 @@ pub(crate) fn set_version_in_force(host: &mut Host, version: ClusterVersion, is_
 /// Decides whether this core can trust its cluster version, which may be too low after startup until a log is applied
 /// or a peer reports. A core without replicas gets neither, so the first core that is sure notifies the others.
 pub(crate) fn update_version_trust(host: &mut Host) {
-    if host.core.peers.trusts_version {
+    if host.core.peers.is_version_confirmed {
         return;
     }
     let is_current = |it: &Replica| it.raft.leader().is_some() && it.has_applied_own_term();
     let version = host.core.cluster_version();
     if version.rules().has_holds()
-        || !host.core.peers.version_max().rules().has_holds()
+        || !host.core.peers.common_version_max().rules().has_holds()
         || host.replicas.iter().any(|it| it.is_hosted() && is_current(it))
     {
-        host.core.peers.trusts_version = true;
-        host.core.broadcast_to_cores(|| CoreMessage::VersionTrusted { version });
+        host.core.peers.is_version_confirmed = true;
+        host.core.broadcast_to_cores(|| CoreMessage::VersionConfirmed { version });
     }
 }
 
 /// Handles another core's confirmation that `version` is the current cluster version.
-pub(crate) fn handle_version_trusted(host: &mut Host, version: ClusterVersion) {
-    // If this core knows a newer version, it must still confirm and announce that one itself.
-    host.core.peers.trusts_version |= version >= host.core.cluster_version();
+pub(crate) fn handle_version_confirmed(host: &mut Host, version: ClusterVersion) {
+    // Another core's confirmation covers only `version`. This core must confirm and announce a newer one itself.
+    host.core.peers.is_version_confirmed |= version >= host.core.cluster_version();
     set_version_in_force(host, version, false);
 }
 

@@ -7,7 +7,8 @@ use sunstar_wire::map::SlotRun;
 use super::leader::MasterLeader;
 use crate::messages::admin::{GroupError, refusal};
 use crate::messages::master::{
-    EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
+    GroupPlacement, MapHistoryEntry, NodePlacement, PlacementAnswer, PlacementOperation,
+    PlacementView,
 };
 use crate::state::movement::deciding::initial_slots;
 use crate::state::movement::state::runs_of;
@@ -34,7 +35,7 @@ impl MasterLeader {
         let history = match operation {
             PlacementOperation::History { last } => {
                 let skipped = master.history().len().saturating_sub(*last);
-                let views = master.history().skip(skipped).map(|change| EpochView {
+                let views = master.history().skip(skipped).map(|change| MapHistoryEntry {
                     epoch: change.epoch,
                     at_ms: change.at.0 / 1_000,
                     what: change.reason.to_string(),
@@ -100,7 +101,7 @@ pub(super) fn slot_changes(
     if epoch == FIRST_EPOCH {
         return Some((initial_slots(&after, group), Vec::new()));
     }
-    let SlotTransition { gained, lost } =
+    let SlotTransition { gained_slots, lost_slots } =
         SlotTransition::between_maps(&master.map_at(epoch - 1)?, &after, group);
-    Some((runs_of(gained), runs_of(lost)))
+    Some((runs_of(gained_slots), runs_of(lost_slots)))
 }

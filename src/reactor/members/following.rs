@@ -38,7 +38,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
 use crate::messages::location::GroupLocation;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::replica::Replica;
 
 /// How often groups whose members differ from the map's are checked.
@@ -52,7 +52,7 @@ struct MembersView<'a> {
 
 /// A step that brings a group's members and the map closer together.
 enum MembershipStep {
-    /// Admit the incarnation with which a member is now running.
+    /// Record a member's new incarnation (data directory ID) in the Raft configuration.
     AdmitIncarnation(NodeId, Incarnation),
     ChangeMembers {
         voters: Vec<NodeId>,
@@ -89,7 +89,7 @@ impl MembersView<'_> {
         self.replica.is_trusted_leader()
             && (self.members_differ()
                 || self.mismatched_member().is_some()
-                || self.replica.missing_lane(&self.core.map).is_some())
+                || self.replica.next_lane_to_add(&self.core.map).is_some())
     }
 
     fn mismatched_member(&self) -> Option<(NodeId, Incarnation)> {
@@ -109,7 +109,7 @@ impl MembersView<'_> {
             let has_more = configuration.is_staged() || !configuration.learners.is_empty();
             return configuration.voters != replica.membership.map_members || has_more;
         }
-        let known = replica.slots.has_first_epoch() && !replica.membership.map_members.is_empty();
+        let known = replica.slots.has_adopted_map() && !replica.membership.map_members.is_empty();
         known && (configuration.voters != replica.membership.map_members || self.must_follow_map())
     }
 
@@ -152,7 +152,7 @@ impl MembersView<'_> {
     /// Returns the next configuration change towards `voters` and `learners`.
     fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> MembershipStep {
         let current = self.replica.raft.configuration();
-        let (voters, learners) = match self.without_awaited_voters(voters) {
+        let (voters, learners) = match self.without_blocking_voters(voters) {
             Some(remaining) => {
                 let stays = |node: &NodeId| voters.contains(node) || learners.contains(node);
                 (remaining, current.learners.iter().copied().filter(stays).collect())
@@ -169,7 +169,7 @@ impl MembersView<'_> {
     ///
     /// A node whose log was once damaged does not vote, even in groups that it joins much later, until every voter has
     /// answered it. A dead voter normally stays until its successor votes, so here it must be removed first.
-    fn without_awaited_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
+    fn without_blocking_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
         let (raft, core) = (&self.replica.raft, self.core);
         let current = raft.configuration();
         // Every new replica counts as possibly missing data while it catches up, so consider only caught-up learners.
@@ -224,7 +224,7 @@ impl MembershipChecks {
         self.next_comparison_at = Some(self.next_comparison_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Schedules a comparison with the map if the replica at `i`, perhaps a new leader, has members that differ.
+    /// Schedules a membership check if the replica at `i`, perhaps a new leader, has other members than the shard map.
     pub(crate) fn watch_members(&mut self, host: &Host, now: Time, i: usize) {
         if self.next_comparison_at.is_none() && members_view(host, i).needs_reconciling() {
             self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
@@ -233,7 +233,7 @@ impl MembershipChecks {
 
     /// When a comparison is due: takes the next step for each group led here whose members differ
     /// from the map's.
-    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
         if self.next_comparison_at.take_if(|at| *at <= now).is_none() {
             return;
         }
@@ -260,7 +260,7 @@ impl MembershipChecks {
                 Some(MembershipStep::QueryMembers) => host.core.query_location(info.id.base()),
                 None => {}
             }
-            if let Some(lane) = host.replicas[i].missing_lane(&host.core.map) {
+            if let Some(lane) = host.replicas[i].next_lane_to_add(&host.core.map) {
                 add_lane(host, now, i, lane);
             }
         }
@@ -289,8 +289,7 @@ fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], lear
     }
 }
 
-/// Proposes to add `lane` to its group's merge, once the lane has a leader: all other lanes will
-/// wait for it.
+/// Proposes to add the Raft log `lane` to its group once it has a leader, as the other logs will wait for it.
 fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
     let is_led = host.core.directory.find(lane).is_some_and(GroupLocation::has_had_leader);
     if !is_led || host.replicas[i].has_control_in_flight() {

@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::location::GroupLocation;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::replica::Replica;
 
 /// The longest pause between two inquiries for a leader, in election timeouts.
@@ -18,7 +18,12 @@ const QUERY_PAUSE_TIMEOUTS_MAX: u64 = 8;
 
 impl MembershipChecks {
     /// Announces the members and the leader of a replica's group, if they have changed.
-    pub(crate) fn announce_location(&mut self, host: &mut Host, movement: &mut Movement, i: usize) {
+    pub(crate) fn announce_location(
+        &mut self,
+        host: &mut Host,
+        movement: &mut SlotMover,
+        i: usize,
+    ) {
         let replica = &mut host.replicas[i];
         if replica.is_announced() {
             return;
@@ -26,7 +31,8 @@ impl MembershipChecks {
         let Some(leader) = replica.raft.leader() else { return };
         let (index, configuration) = replica.raft.committed_configuration();
         let committed = replica.raft.commit_place();
-        // Include the committed term, so that a new term's first commit is announced and supersedes older logs.
+        // Include the term of the last committed entry, so that a new term's first commit triggers an announcement,
+        // which supersedes those based on older logs.
         let announcement = (index, replica.raft.term(), committed.0);
         if replica.membership.last_announced == announcement
             || configuration.voters.is_empty()
@@ -39,7 +45,7 @@ impl MembershipChecks {
         let (configuration, group) = (configuration.clone(), replica.group);
         let location = GroupLocation { committed, configuration, term: announcement.1, leader };
         self.record_location(host, movement, group, &location);
-        if leader == host.core.config.node || host.core.peers.is_hub() {
+        if leader == host.core.config.node || host.core.peers.is_relay_hub() {
             announce_to_nodes(&mut host.core, group, &location);
         }
         announce_to_cores(&mut host.core, group, &location);
@@ -49,14 +55,14 @@ impl MembershipChecks {
     pub(crate) fn handle_location(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         from: NodeId,
         group: GroupId,
         location: &GroupLocation,
     ) {
         if self.record_location(host, movement, group, location) {
             announce_to_cores(&mut host.core, group, location);
-            if host.core.peers.is_hub() {
+            if host.core.peers.is_relay_hub() {
                 announce_to_nodes(&mut host.core, group, location);
             }
             if let Some(i) = host.index_of(group) {
@@ -75,7 +81,7 @@ impl MembershipChecks {
     pub(crate) fn record_location(
         &mut self,
         host: &mut Host,
-        movement: &mut Movement,
+        movement: &mut SlotMover,
         group: GroupId,
         location: &GroupLocation,
     ) -> bool {
@@ -95,7 +101,7 @@ impl MembershipChecks {
 
 /// Announces the groups that this node leads to a node that came up. A hub (a host of group 0) announces all groups.
 pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
-    if host.core.peers.is_hub() {
+    if host.core.peers.is_relay_hub() {
         return announce_directory(&mut host.core, node);
     }
     for replica in &host.replicas {
@@ -120,10 +126,10 @@ pub(crate) fn query_if_leaderless(host: &mut Host, now: Time, i: usize) {
     }
     let leaderless_for = now.since(*replica.membership.leaderless_since.get_or_insert(now));
     let pauses = Backoff { first: timeout, longest: Micros(QUERY_PAUSE_TIMEOUTS_MAX * timeout.0) };
-    if now < replica.membership.queried_at + pauses.after_failing(leaderless_for) {
+    if now < replica.membership.location_queried_at + pauses.after_failing(leaderless_for) {
         return;
     }
-    replica.membership.queried_at = now;
+    replica.membership.location_queried_at = now;
     let group = replica.group;
     host.core.query_location(group);
 }
@@ -144,7 +150,7 @@ fn announce_directory(core: &mut Core, node: NodeId) {
     }
 }
 
-/// Sends an announcement to `node`, unless it is a member and so knows by itself.
+/// Sends a group's members and leader to `node`, unless `node` is a member and so already knows them.
 fn announce_to_node(core: &mut Core, node: NodeId, group: GroupId, location: &GroupLocation) {
     if !location.configuration.is_member(node) {
         core.send_location(node, group, location);

@@ -11,12 +11,12 @@ use crate::messages::admin::{
     GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
     reconfigure_refusal, refusal,
 };
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 
 /// Carries out an administrator's operation on a group, if its leader is here.
 pub(crate) fn execute_operation(
     host: &mut Host,
-    movement: &mut Movement,
+    movement: &mut SlotMover,
     now: Time,
     group: GroupId,
     operation: &GroupOperation,
@@ -76,7 +76,7 @@ pub(super) fn change_members(
 ) -> Result<(), GroupRefusal> {
     let current = host.replicas[i].raft.configuration();
     let new: Vec<NodeId> = target.members().filter(|&node| !current.is_member(node)).collect();
-    // A lane may add a draining node: its group cannot leave that node until all lanes have the group's members.
+    // A group's extra Raft log may add a draining node: the group can leave it only once all its logs share members.
     let is_lane = host.replicas[i].group.lane() > 0;
     new.into_iter().try_for_each(|node| check_reachable(&host.core, node, is_lane))?;
     let wall = host.log_time(i, now);

@@ -22,7 +22,7 @@
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_raft::{self as raft, HardState, RoleKind};
-use sunstar_wal::SnapshotMark;
+use sunstar_wal::SnapshotPosition;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
 
 use super::MembershipChecks;
@@ -82,9 +82,9 @@ impl MembershipChecks {
             None => add_placeholder_replica(host, now, group),
         };
         tracing::info!(%group, core = %host.core.config.core, "a replica begins, empty");
-        host.core.persistence.log_mut().stage_reset(group, SnapshotMark::default());
+        host.core.persistence.log_mut().stage_reset(group, SnapshotPosition::default());
         host.replicas[i].membership.presence = Presence::Leaving { last_contact_at: now };
-        host.replicas[i].membership.last_inputs = None;
+        host.replicas[i].membership.last_presence_inputs = None;
         host.replicas[i].report_state_index(&host.core, now);
         for node in host.core.peers.up_nodes() {
             let input = host.core.peers.liveness(node);
@@ -98,10 +98,10 @@ impl MembershipChecks {
     pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         let presence_inputs = replica.presence_inputs(&host.core);
-        if presence_inputs.is_some() && replica.membership.last_inputs == presence_inputs {
+        if presence_inputs.is_some() && replica.membership.last_presence_inputs == presence_inputs {
             return;
         }
-        replica.membership.last_inputs = presence_inputs;
+        replica.membership.last_presence_inputs = presence_inputs;
         let out = replica.is_hosted() && replica.is_removed(host.core.config.node, &host.core);
         match replica.membership.presence {
             Presence::Hosted if out => {
@@ -129,7 +129,7 @@ impl MembershipChecks {
             } else if host.core.snapshots.is_writing(host.replicas[i].group) {
                 self.schedule_retirement(now + RETIRE_RETRY_DELAY);
             } else {
-                retire(host, now, i);
+                retire_replica(host, now, i);
             }
         }
     }
@@ -169,7 +169,7 @@ fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> usize 
 }
 
 /// Retires the replica at `i`. All its effects of this event-loop turn must have been performed.
-fn retire(host: &mut Host, now: Time, i: usize) {
+fn retire_replica(host: &mut Host, now: Time, i: usize) {
     let salt = host.core.next_id();
     let replica = &mut host.replicas[i];
     let (group, hard_state) = (replica.group, replica.raft.hard_state());
@@ -183,12 +183,12 @@ fn retire(host: &mut Host, now: Time, i: usize) {
         recovery::placeholder_replica(now, &host.core.config, group, hard_state, loss, salt);
     vacant.follow_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
-    // Keep these fields, because `host.touched_replicas` and the timer table still list this position.
+    // Keep the scheduling fields, because `host.touched_replicas` and the timers still refer to this replica's index.
     (replica.needs_processing, replica.timer) = (replaced.needs_processing, replaced.timer);
     replica.last_usage = replaced.last_usage;
     replica.membership.presence = Presence::Deleting;
     host.core.garbage.add_machine(replaced.machine);
-    host.merges.schedule_merge(group);
+    host.merge_queues.schedule_merge(group);
     report_lane_removed(host, now, group);
     host.core.peers.invalidate_mesh();
     host.update_usage(i);

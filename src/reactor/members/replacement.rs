@@ -17,8 +17,8 @@ use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, reconfigure_refusal, refusal};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Whether a Raft message is to reach the replica at `i`. Votes and acknowledgements count only
-/// from the expected incarnation.
+/// Whether to deliver a Raft message to the replica at `i`. Votes and acknowledgements are accepted only if the sender
+/// has the expected incarnation (data directory ID).
 pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()

@@ -33,7 +33,7 @@ impl Replica {
         let Some(first) = self.output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
         // In a multi-lane group, memory is checked later, when the entries of its logs are merged.
-        if is_own && !self.waits_to_apply() || self.is_multi_lane() {
+        if is_own && !self.awaits_memory_to_apply() || self.is_multi_lane() {
             return true;
         }
         let commands = self.output.committed.iter().filter(|it| it.kind == EntryKind::Command);
@@ -41,8 +41,7 @@ impl Replica {
         self.has_memory_for(core, now, bytes_max.unwrap_or(0))
     }
 
-    /// Whether there is memory for the entry that is merged next. `payload` is `None` if that has
-    /// no commands.
+    /// Whether there is memory to apply a multi-leader group's next entry. `payload` is `None` if it has no commands.
     pub(crate) fn may_merge(&mut self, core: &mut Core, now: Time, payload: Option<&[u8]>) -> bool {
         let bytes_max = payload.map_or(0, |payload| unreserved_size(payload, core));
         self.has_memory_for(core, now, bytes_max)
@@ -59,7 +58,7 @@ impl Replica {
         self.update_usage(core);
         let growth = bytes_max.saturating_sub(self.machine.bytes());
         if growth <= core.overcommit_headroom() {
-            self.end_stall(core);
+            self.end_memory_stall(core);
             return true;
         }
         let next_check_at = now + core.config.election_timeout;
@@ -131,7 +130,7 @@ impl Replica {
     /// Sends a snapshot to a member that is stalled for memory, if the state fits in the `bytes` that it has free.
     pub(super) fn sync_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
         let Some(matched) = self.raft.match_index(node) else { return };
-        if self.machine.bytes() > bytes || self.is_quarantined() || self.waits_to_apply() {
+        if self.machine.bytes() > bytes || self.is_quarantined() || self.awaits_memory_to_apply() {
             return;
         }
         if self.last_applied_in_log().0 > matched {
@@ -152,7 +151,7 @@ pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
         || replica.memory.apply_gate.is_paused && host.exceeds_in_flight(0)
     {
         Fitness::Exhausted
-    } else if replica.lanes.is_saturated() || is_backlogged(host, replica) {
+    } else if replica.lanes.is_apply_backlogged() || is_backlogged(host, replica) {
         Fitness::Saturated
     } else {
         Fitness::Fit

@@ -15,7 +15,7 @@ use sunstar_placement::{Layout, ShardMap};
 use super::reserver::RETRY_RESERVATION_TTL;
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::memory::reserver::{MaxmemoryHit, Reserver, SlotMoveWait};
+use crate::state::memory::reserver::{MaxmemoryHit, MemoryReserver, SlotMoveWait};
 
 /// How long commands wait for the next slot to move: enough for a load report and a placement step. A Redis client gets
 /// an outage error after four seconds.
@@ -30,24 +30,25 @@ const MEMORY_LOAN_DIVISOR: u64 = 16;
 impl Replica {
     /// Decides whether commands that exceed `--memory` or `maxmemory` are deferred for slot moves rather than rejected.
     pub(super) fn update_command_deferral(&mut self, core: &Core, now: Time) {
-        if !self.memory.reserver.as_deref().is_some_and(Reserver::lacks_memory) {
+        if !self.memory.reserver.as_deref().is_some_and(MemoryReserver::lacks_memory) {
             return;
         }
         let (size, has_spares) = (self.machine.bytes(), self.has_spare_nodes(core));
-        let (stage, moves) = (self.move_progress(core), self.has_moves(core));
+        let (stage, moves) = (self.move_progress(core), self.has_slot_moves(core));
         let renews_locks = self.machine.rules().renews_pipeline_locks();
         let reserver = self.reserver_mut();
-        reserver.maxmemory_hit.take_if(|it| now.since(it.at) >= RETRY_RESERVATION_TTL);
-        // `oom_size` may be unset while a refusal is still valid, because it is cleared when a member reclaims memory.
+        reserver.maxmemory_hit.take_if(|it| now.since(it.hit_at) >= RETRY_RESERVATION_TTL);
+        // `oom_size` may be unset while a member's refusal to reserve memory is still valid, because it is cleared when
+        // a member reclaims memory.
         let growth = reserver.oom_size.map_or(0, |(min_size, _)| min_size.saturating_sub(size));
-        let lacks_room = reserver.refusal.is_some()
+        let lacks_room = reserver.memory_refusal.is_some()
             && reserver.offers.memory_limits().all(|(_, memory)| is_small_growth(growth, memory));
         // A moving slot counts twice against `--memory` but once against `maxmemory`, so only spare nodes help the latter.
         let lacks_data = has_spares && reserver.maxmemory_hit.is_some_and(|it| it.is_small_command);
         let waits = (lacks_room || lacks_data)
             && core.map.layout.is_automatic()
             && extend_wait(reserver, now, stage, moves || has_spares);
-        if reserver.refusal.is_some() {
+        if reserver.memory_refusal.is_some() {
             reserver.awaits_slot_moves = waits && lacks_room;
         }
         if let Some(shortage) = &mut reserver.maxmemory_hit {
@@ -69,13 +70,13 @@ impl Replica {
             is_small_growth(excess.saturating_add(limit.saturating_sub(held)), limit);
         let awaits_slot_moves = reserver.maxmemory_hit.is_some_and(|it| it.awaits_slot_moves);
         reserver.maxmemory_hit =
-            Some(MaxmemoryHit { at: now, is_small_command, awaits_slot_moves });
-        reserver.update_fast_path();
+            Some(MaxmemoryHit { hit_at: now, is_small_command, awaits_slot_moves });
+        reserver.update_fast_path_threshold();
     }
 
     /// Whether the next entry defers, rather than rejects, a command that exceeds `maxmemory`. A rejection is final, so
     /// the first such command is deferred whenever slots might move.
-    pub(super) fn defers_at_maxmemory(&self, core: &Core, reserver: &Reserver) -> bool {
+    pub(super) fn defers_at_maxmemory(&self, core: &Core, reserver: &MemoryReserver) -> bool {
         reserver.maxmemory_hit.map_or_else(|| self.has_spare_nodes(core), |it| it.awaits_slot_moves)
     }
 
@@ -84,7 +85,7 @@ impl Replica {
         let pressure = &core.memory.pressure;
         let Some(reserver) = self.memory.reserver.as_deref() else { return false };
         let is_gathered = matches!(core.map.layout, Layout::New | Layout::Gathered);
-        let may_move = || is_gathered || self.has_moves(core);
+        let may_move = || is_gathered || self.has_slot_moves(core);
         pressure.eviction_config.is_some()
             && pressure.evicted_keys.1.is_none_or(|at| now >= at + MOVE_WAIT_COOLDOWN)
             && self.machine.rules().separates_working_memory()
@@ -103,7 +104,7 @@ impl Replica {
         (core.map.epoch, self.slots.arriving_slots().len() + self.slots.leaving_slots().len())
     }
 
-    fn has_moves(&self, core: &Core) -> bool {
+    fn has_slot_moves(&self, core: &Core) -> bool {
         self.slots.has_moving_slots() || self.slots.epoch() < core.map.epoch
     }
 
@@ -120,12 +121,13 @@ impl Replica {
         let Some(active) = active else { return self.slot_capacity() };
         let (offers, lenders) = (&active.offers, self.lending_members(map));
         let offered =
-            offers.smallest_with_loans(active.offered_size, &lenders, MEMORY_LOAN_DIVISOR);
+            offers.smallest_with_loans(active.reserved_size, &lenders, MEMORY_LOAN_DIVISOR);
         self.slot_capacity_within(offered)
     }
 
-    /// Returns the members that also host every source group of the incoming slots. Empty unless each move frees memory
-    /// on some node, or is an automatic balancing move, which would block later moves.
+    /// Returns the members that may lend extra memory for incoming slots, because they also host every source group.
+    /// Empty unless each move frees memory on some node, or is an automatic balancing move, which would block later
+    /// moves.
     fn lending_members(&self, map: &ShardMap) -> Vec<NodeId> {
         let Some(own) = map.group(self.group) else { return Vec::new() };
         let mut lenders =
@@ -146,14 +148,25 @@ const fn is_small_growth(growth: u64, limit: u64) -> bool {
     growth < limit / 2
 }
 
-/// Returns whether commands keep waiting for slots to move. New `progress` renews the wait if `may_come` is set.
-fn extend_wait(reserver: &mut Reserver, now: Time, progress: (u64, usize), may_come: bool) -> bool {
+/// Returns whether commands that lack memory keep waiting for slots to migrate away. A change in `progress` extends the
+/// deadline, if further moves are expected (`may_come`).
+fn extend_wait(
+    reserver: &mut MemoryReserver,
+    now: Time,
+    progress: (u64, usize),
+    may_come: bool,
+) -> bool {
     let until = slot_move_deadline(reserver, now, progress, may_come);
     reserver.slot_move_wait = Some(SlotMoveWait { progress, until, last_shortage_at: now });
     now < until
 }
 
-fn slot_move_deadline(reserver: &Reserver, now: Time, stage: (u64, usize), may_come: bool) -> Time {
+fn slot_move_deadline(
+    reserver: &MemoryReserver,
+    now: Time,
+    stage: (u64, usize),
+    may_come: bool,
+) -> Time {
     match reserver.slot_move_wait.filter(|it| now < it.last_shortage_at + MOVE_WAIT_COOLDOWN) {
         Some(last) if last.progress == stage => last.until,
         // Keep waiting: this group's moves have progressed, and other groups' slots may still be leaving the full node.

@@ -7,14 +7,14 @@
 //! ```
 //!
 //! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
-//! What cannot be evicted is bounded in each entry instead, by its [`DataLimit`]. A command beyond
+//! What cannot be evicted is bounded in each entry instead, by its [`MaxmemoryLimit`]. A command beyond
 //! that is refused, unless slots are about to leave the node (`deferral`).
 
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time, WallTime};
 use sunstar_kv::{Evictable, EvictionGoal};
-use sunstar_wire::allowance::DataLimit;
+use sunstar_wire::allowance::MaxmemoryLimit;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::ReservationStatus;
 
@@ -24,7 +24,7 @@ use crate::host::Host;
 use crate::messages::memory::{EvictionQuota, MemoryBody, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::pressure::GroupEviction;
-use crate::state::memory::reserver::Reserver;
+use crate::state::memory::reserver::MemoryReserver;
 use crate::state::memory::share::BALANCER_CORE;
 
 /// The maximum number of keys evicted by one entry. Sampling that many takes a few milliseconds.
@@ -144,8 +144,8 @@ impl Core {
 
     /// Returns the node's data bytes that the policy cannot evict. A key that is moving between groups counts once.
     pub(super) const fn unevictable_bytes(&self) -> u64 {
-        let leaving =
-            self.usage.pending_removal + self.memory.share.other_cores_usage().pending_removal;
+        let leaving = self.usage.pending_removal
+            + self.memory.share.other_cores_usage().pending_removal_bytes;
         (self.node_data_bytes() - self.node_evictable_bytes()).saturating_sub(leaving)
     }
 
@@ -215,7 +215,7 @@ impl Replica {
         term == self.raft.term() && index > self.last_applied_in_log().0
     }
 
-    /// The bytes of data that a quota or an entry in flight is about to evict.
+    /// Returns the bytes of data whose eviction is requested or proposed, but not applied yet.
     pub(super) fn evicting_bytes(&self) -> u64 {
         let GroupEviction { quota, last_proposal: (_, proposed), .. } = self.memory.eviction;
         quota.map_or(0, |it| it.bytes) + if self.has_victims_in_flight() { proposed } else { 0 }
@@ -249,11 +249,16 @@ impl Replica {
     }
 
     /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
-    pub(super) fn encode_size_limit(&self, core: &Core, now: Time, reserver: &Reserver) -> Vec<u8> {
+    pub(super) fn encode_size_limit(
+        &self,
+        core: &Core,
+        now: Time,
+        reserver: &MemoryReserver,
+    ) -> Vec<u8> {
         if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, reserver) {
             let bytes_max = (core.data_limit() + self.last_usage.data_bytes)
                 .saturating_sub(core.node_data_bytes());
-            let bound = Some(DataLimit {
+            let bound = Some(MaxmemoryLimit {
                 bytes_max,
                 counts_persistent: true,
                 counts_expiring: true,
@@ -268,7 +273,7 @@ impl Replica {
             .maxmemory
             .map(|it| it.saturating_add(kept).saturating_sub(core.unevictable_bytes()));
         if self.machine.rules().separates_working_memory() {
-            let bound = bytes_max.map(|bytes_max| DataLimit {
+            let bound = bytes_max.map(|bytes_max| MaxmemoryLimit {
                 bytes_max,
                 counts_persistent: evictable != Evictable::All,
                 counts_expiring: evictable == Evictable::None,

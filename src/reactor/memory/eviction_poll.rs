@@ -17,7 +17,7 @@ use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{EvictionQuota, MemoryBody, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryBody, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::pressure::EvictionPoll;
 use crate::state::memory::quotas::{EvictionLimits, compute_quotas};
@@ -95,7 +95,7 @@ impl Core {
         &mut self,
         now: Time,
         from: CoreId,
-        reports: Vec<Report>,
+        reports: Vec<EvictionReport>,
     ) {
         let poll = &mut self.memory.pressure.node_eviction_poll;
         poll.reports.push((from, reports));
@@ -106,7 +106,7 @@ impl Core {
         poll.next_poll_at = now + POLL_INTERVAL;
         let (shortfall, by_core) =
             (poll.current_shortfall.take(), std::mem::take(&mut poll.reports));
-        let all: Vec<&Report> = by_core.iter().flat_map(|(_, reports)| reports).collect();
+        let all: Vec<&EvictionReport> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
         let limits =
             EvictionLimits { limit: self.data_limit(), headroom: self.working_memory(), samples };
@@ -120,7 +120,7 @@ impl Core {
     }
 
     /// Records a leader's answer to the eviction poll with ID `number`.
-    pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: Report) {
+    pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: EvictionReport) {
         let pressure = &mut self.memory.pressure;
         let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else {
             return;
@@ -156,18 +156,18 @@ impl Replica {
 
     /// Returns the eviction report for a group whose leader does not answer. Its data may be deleted by now, so it
     /// triggers no eviction.
-    fn fallback_eviction_report(&self) -> Report {
+    fn fallback_eviction_report(&self) -> EvictionReport {
         let size = self.last_usage.data_bytes;
-        Report { group: self.group, size, unconfirmed: size, ..Report::default() }
+        EvictionReport { group: self.group, size, unconfirmed: size, ..EvictionReport::default() }
     }
 
     /// The report for a group in cluster version 5, whose leader may run a program that answers no eviction poll. No
     /// member knows all reads, so groups evict in proportion to their sizes.
-    fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> Report {
-        let report = Report { sample: Vec::new(), ..self.eviction_report(core, now) };
+    fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
+        let report = EvictionReport { sample: Vec::new(), ..self.eviction_report(core, now) };
         let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
         let sample = (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect();
-        Report { sample, ..report }
+        EvictionReport { sample, ..report }
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
@@ -175,8 +175,14 @@ impl Replica {
         if !self.is_trusted_leader() {
             return;
         }
-        let Report { size, unconfirmed, evictable_bytes: evictable, in_use_bytes, sample, .. } =
-            self.eviction_report(core, now);
+        let EvictionReport {
+            size,
+            unconfirmed,
+            evictable_bytes: evictable,
+            in_use_bytes,
+            sample,
+            ..
+        } = self.eviction_report(core, now);
         let words = sample.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
         let (data, unsure, spared) = (size, unconfirmed, in_use_bytes);
@@ -184,7 +190,7 @@ impl Replica {
         self.send_memory_message(core, now, node, report);
     }
 
-    fn eviction_report(&mut self, core: &Core, now: Time) -> Report {
+    fn eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
         let (data, evicting, time) =
             (self.machine.data_size(), self.evicting_bytes(), self.log_time(core, now));
         let evictable = data.evictable(core.memory.pressure.evictable_keys());
@@ -194,9 +200,12 @@ impl Replica {
             let count =
                 SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable_bytes().max(1));
             let count = usize::try_from(count.min(SAMPLED_KEYS)).expect("they are few");
-            (scale_samples(self.machine.sample_ranks(count, time), evictable), now + POLL_INTERVAL)
+            (
+                scale_samples(self.machine.sample_eviction_ranks(count, time), evictable),
+                now + POLL_INTERVAL,
+            )
         });
-        Report {
+        EvictionReport {
             group: self.group,
             size: data.bytes.saturating_sub(evicting),
             unconfirmed: self.machine.pending_removal_bytes(),
@@ -220,7 +229,7 @@ impl Replica {
 }
 
 /// Decodes a report's sampled pairs of eviction rank and bytes.
-pub(super) fn decode_ranks(bytes: &[u8]) -> Vec<(u64, u64)> {
+pub(super) fn decode_eviction_ranks(bytes: &[u8]) -> Vec<(u64, u64)> {
     let pairs = bytes.as_chunks().0.as_chunks().0.iter();
     pairs.map(|&[rank, bytes]| (u64::from_le_bytes(rank), u64::from_le_bytes(bytes))).collect()
 }

@@ -7,12 +7,14 @@ use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
 use sunstar_wire::allowance::GrowthLimitView;
 use sunstar_wire::movement::Order;
-use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, Reserve};
+use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 
 use crate::core::Core;
 use crate::messages::memory::MemoryDemand;
 use crate::replica::Replica;
-use crate::state::memory::reservations::{ExpiringReservation, Expiry, Reservation, Reservations};
+use crate::state::memory::reservations::{
+    ExpiringReservation, Reservation, ReservationEnd, Reservations,
+};
 
 /// A node with under 1/N of its memory free reclaims no reservations for a group whose command cannot fit.
 const NEARLY_FULL_DIVISOR: u64 = 64;
@@ -21,7 +23,7 @@ const NEARLY_FULL_DIVISOR: u64 = 64;
 /// that is never retried.
 const RECLAIM_TIMEOUT_MIN: Micros = Micros::from_secs(1);
 
-/// The sizes of the state that a member tries to reserve for a request.
+/// The required and the desired state machine size, in bytes, for which a member tries to reserve memory.
 struct ReservationTarget {
     /// The state size that the member must reserve, waiting for other groups to release memory if necessary.
     required: u64,
@@ -38,7 +40,7 @@ impl Replica {
             if let Some(size_limit) = GrowthLimitView::from_entry(&entry.payload) {
                 self.memory.expects_size_limits = true;
                 if !self.lanes.is_stateless() && entry.index > self.last_applied_in_log().0 {
-                    let until = Expiry::Applied(entry.term, entry.index);
+                    let until = ReservationEnd::Applied(entry.term, entry.index);
                     let reservation = ExpiringReservation { bytes: size_limit.bytes_max, until };
                     self.memory.reservations.expiring.push(reservation);
                 }
@@ -59,7 +61,7 @@ impl Replica {
         now: Time,
         node: NodeId,
         term: Term,
-        request: Reserve,
+        request: ReserveRequest,
     ) {
         let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
         let at = by_node.iter().position(|it| it.node == node).unwrap_or_else(|| {
@@ -72,13 +74,13 @@ impl Replica {
         }
         let ceiling = request.desired.max(request.needed);
         if reservation.bytes > ceiling {
-            let later = Expiry::Time(now + core.config.heartbeat_interval);
-            let until = request.fence.map_or(later, |fence| Expiry::Applied(term, fence));
+            let later = ReservationEnd::Time(now + core.config.heartbeat_interval);
+            let until = request.fence.map_or(later, |fence| ReservationEnd::Applied(term, fence));
             expiring.push(ExpiringReservation { bytes: reservation.bytes, until });
             reservation.bytes = ceiling;
         }
         if (term, request.number) > (reservation.term, reservation.request.number) {
-            reservation.round = None;
+            reservation.awaited_rebalance = None;
         }
         (reservation.term, reservation.request, reservation.last_answer) = (term, request, None);
         self.expire_reservations(core, now);
@@ -89,7 +91,7 @@ impl Replica {
             if !core.memory.waiting_groups.contains(&self.group) {
                 core.memory.waiting_groups.push(self.group);
             }
-            // An immediate timer makes the core recompute its memory shortfall.
+            // Schedule a check right away, so that the core recomputes how much memory its waiting groups lack.
             self.memory.schedule_check(&mut core.memory, self.group, now);
         }
     }
@@ -116,7 +118,7 @@ impl Replica {
         waits
     }
 
-    /// Reserves as much memory as possible for one request. Returns the offer to send, if its status has changed.
+    /// Reserves as much memory as possible for one request. Returns the reply to the requester, if its status changed.
     fn answer_memory_request(
         &mut self,
         core: &mut Core,
@@ -146,11 +148,12 @@ impl Replica {
 
         // Before denying anything, redistribute the node's memory among its cores using fresh usage reports.
         let is_short = bytes < ask.desired.max(ask.needed);
-        let round =
-            is_short.then(|| *reservation.round.get_or_insert_with(|| core.request_rebalance()));
-        let is_known = round.is_none_or(|round| core.memory.share.has_completed_round(round));
+        let round = is_short.then(|| {
+            *reservation.awaited_rebalance.get_or_insert_with(|| core.request_rebalance())
+        });
+        let is_known = round.is_none_or(|round| core.memory.share.has_completed_rebalance(round));
         let timeout = core.config.election_timeout.max(RECLAIM_TIMEOUT_MIN);
-        let wait = reservation.reclaim_wait.filter(|&(_, expires_at)| now < expires_at);
+        let wait = reservation.reclaim_deadlines.filter(|&(_, expires_at)| now < expires_at);
         let until = wait.map_or(now + timeout, |(until, _)| until);
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
@@ -165,8 +168,9 @@ impl Replica {
         } else {
             Some(ReservationStatus::Enough)
         };
-        reservation.reclaim_wait = if ask.needed == 0 {
-            // Keep the deadline while a group briefly withdraws its request. Otherwise two groups could alternate forever.
+        reservation.reclaim_deadlines = if ask.needed == 0 {
+            // Keep the deadline for reclaiming memory while a group briefly withdraws its request. Otherwise two groups
+            // could take turns waiting forever.
             wait.map(|(until, expires_at)| (until, expires_at.min(now + brief)))
         } else {
             (bytes < required && verdict != Some(ReservationStatus::Enough))
@@ -196,8 +200,8 @@ impl Replica {
         by_node.retain(|reservation| !reservation.has_expired(term));
         let mut next = None;
         expiring.retain(|expiring| match expiring.until {
-            Expiry::Applied(entry_term, index) => applied < index && term <= entry_term,
-            Expiry::Time(at) => {
+            ReservationEnd::Applied(entry_term, index) => applied < index && term <= entry_term,
+            ReservationEnd::Time(at) => {
                 next = next.or((now < at).then_some(at));
                 now < at
             }
@@ -219,10 +223,10 @@ impl Replica {
         for gone in
             by_node.extract_if(.., |it| it.request.fence.is_none() && !is_reachable(it.node))
         {
-            let until = Expiry::Time(now + core.config.heartbeat_interval);
+            let until = ReservationEnd::Time(now + core.config.heartbeat_interval);
             expiring.push(ExpiringReservation { bytes: gone.bytes, until });
         }
-        // Only the first waiting group keeps its reservation. Otherwise each could hold a part, and none have enough.
+        // Only the group that has waited longest keeps its memory reservation. Otherwise each could hold too small a part.
         let memory = &core.memory;
         let is_first = memory.waiting_groups.first() == Some(&self.group)
             && !memory.share.allotment.has_lower_priority;
@@ -235,9 +239,14 @@ impl Replica {
 }
 
 /// Requests eviction for a memory request that exceeds the available state size `can_have`, or else refuses it.
-fn evict_or_refuse(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> ReservationStatus {
+fn evict_or_refuse(
+    core: &mut Core,
+    now: Time,
+    ask: &ReserveRequest,
+    can_have: u64,
+) -> ReservationStatus {
     let [needs, missing] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
-    // Do not reject a command that has no shortfall yet: its retry may run to completion, and then justify eviction.
+    // Do not reject a command that is not known to lack memory yet: its retry may finish, and then justify eviction.
     let may_evict = !ask.no_eviction || missing == 0;
     may_evict.then(|| core.request_eviction(now, needs, missing)).flatten().unwrap_or_else(|| {
         core.record_memory_refusal(ask.needed.saturating_sub(ask.size));
@@ -245,7 +254,7 @@ fn evict_or_refuse(core: &mut Core, now: Time, ask: &Reserve, can_have: u64) -> 
     })
 }
 
-fn target_sizes(request: &Reserve, limit: u64, core: &Core) -> ReservationTarget {
+fn target_sizes(request: &ReserveRequest, limit: u64, core: &Core) -> ReservationTarget {
     let desired = request.desired.max(request.needed).min(limit);
     let free = limit.saturating_sub(request.size);
     let required = if request.least <= limit {

@@ -9,11 +9,11 @@
 
 use sunstar_base::{AlignedBuf, Index, Micros, NodeId, Time};
 use sunstar_kv::RequiredMemory;
-use sunstar_wire::peer::{MemoryMessage, MemoryOffer, Reserve};
+use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReserveRequest};
 
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::memory::reserver::{MemoryRefusal, Reserver};
+use crate::state::memory::reserver::{MemoryRefusal, MemoryReserver};
 
 /// How long a member's refusal to reserve memory is valid, and the delay before asking again after a partial offer.
 const REFUSAL_TTL: Micros = Micros::from_millis(50);
@@ -34,9 +34,9 @@ const REQUEST_BYTES_MIN: u64 = 1 << 10;
 /// A request for memory is resent after an election timeout divided by this.
 const RESENDS_PER_TIMEOUT: u64 = 8;
 
-/// The memory that a request asks for beyond the state's size.
+/// The bytes that a memory reservation request asks for, on top of the state machine's current size.
 #[derive(Clone, Copy, Debug, Default)]
-struct RequestSize {
+struct ReservationSize {
     /// The bytes to reserve for commands, beyond the state's current size.
     headroom: u64,
     /// The bytes to reserve for incoming slots, beyond those already reserved for them.
@@ -78,17 +78,17 @@ impl Replica {
     #[inline]
     pub(crate) fn append_size_limit(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
         let reserver = self.memory.reserver.as_deref();
-        let Some(reserver) = reserver.filter(|it| !it.frame.is_empty()) else { return };
-        if core.memory.pressure.limits_data() {
+        let Some(reserver) = reserver.filter(|it| !it.size_limit_frame.is_empty()) else { return };
+        if core.memory.pressure.has_data_limit() {
             payload.extend_from_slice(&self.encode_size_limit(core, now, reserver));
         } else {
-            payload.extend_from_slice(&reserver.frame);
+            payload.extend_from_slice(&reserver.size_limit_frame);
         }
     }
 
     /// Whether commands must wait for memory reservations or eviction before they are forwarded to a lane.
     pub(crate) fn delays_lane_commands(&self) -> bool {
-        let is_holding = |it: &Reserver| it.holds_commands && it.is_waiting;
+        let is_holding = |it: &MemoryReserver| it.holds_commands && it.awaits_members;
         self.is_multi_lane()
             && (self.memory.eviction.holds_commands
                 || self.memory.reserver.as_deref().is_some_and(is_holding))
@@ -101,26 +101,27 @@ impl Replica {
         reserver.expire_needed_size(now, size);
         // An out-of-memory answer applies to the commands that waited for it, even if it has expired since.
         let has_waited = std::mem::take(&mut reserver.holds_commands);
-        let shortfall = reserver.shortfall();
+        let shortfall = reserver.missing_bytes();
         let is_over = |refusal: &mut MemoryRefusal| {
             let is_freed =
                 shortfall > 0 && refusal.other_states_bytes.saturating_sub(others) >= shortfall;
-            !has_waited && (is_freed || now.since(refusal.at) >= REFUSAL_TTL)
+            !has_waited && (is_freed || now.since(refusal.refused_at) >= REFUSAL_TTL)
         };
-        if reserver.refusal.take_if(is_over).is_some() {
+        if reserver.memory_refusal.take_if(is_over).is_some() {
             reserver.update_limit_frame();
         }
         let is_due = if shortfall > 0 {
-            let is_fresh = |refusal: MemoryRefusal| now.since(refusal.at).0 < REFUSAL_TTL.0 / 2;
-            let is_asked = reserver.is_waiting && reserver.is_for_oom_command;
-            !is_asked && !reserver.refusal.is_some_and(is_fresh)
+            let is_fresh =
+                |refusal: MemoryRefusal| now.since(refusal.refused_at).0 < REFUSAL_TTL.0 / 2;
+            let is_asked = reserver.awaits_members && reserver.is_for_oom_command;
+            !is_asked && !reserver.memory_refusal.is_some_and(is_fresh)
         } else {
             let may_ask =
                 !reserver.is_partly_granted || now.since(reserver.asked_at) >= REFUSAL_TTL;
-            !reserver.is_waiting && may_ask && size + growth >= reserver.refill_threshold()
+            !reserver.awaits_members && may_ask && size + growth >= reserver.refill_threshold()
         };
         // Clients retry deferred commands at once, so rate-limit proposals while the retries cannot succeed.
-        let pause = reserver.deferred_at().map(|at| at + Micros(REFUSAL_TTL.0 / 2));
+        let pause = reserver.command_deferred_at().map(|at| at + Micros(REFUSAL_TTL.0 / 2));
         if let Some(until) = pause.filter(|&until| now < until && !self.is_multi_lane()) {
             self.memory.schedule_check(&mut core.memory, self.group, until);
             return false;
@@ -128,21 +129,21 @@ impl Replica {
         if is_due || has_new_members {
             let headroom = self.memory_headroom(core) + 4 * growth + self.reserver_mut().headroom;
             let imports = self.slot_headroom(core);
-            self.request_memory(core, now, RequestSize { headroom, imports, deficit: None });
+            self.request_memory(core, now, ReservationSize { headroom, imports, deficit: None });
         }
         self.update_command_deferral(core, now);
         let reserver = self.reserver_mut();
-        let is_short = if reserver.shortfall() > 0 {
-            reserver.refusal.is_none()
+        let is_short = if reserver.missing_bytes() > 0 {
+            reserver.memory_refusal.is_none()
         } else {
             !reserver.is_partly_granted && size + growth > reserver.size_limit
         };
-        reserver.holds_commands = is_short && reserver.is_waiting;
-        reserver.update_fast_path();
+        reserver.holds_commands = is_short && reserver.awaits_members;
+        reserver.update_fast_path_threshold();
         !reserver.holds_commands
     }
 
-    pub(super) fn reserver_mut(&mut self) -> &mut Reserver {
+    pub(super) fn reserver_mut(&mut self) -> &mut MemoryReserver {
         self.memory.reserver.get_or_insert_default()
     }
 
@@ -152,9 +153,10 @@ impl Replica {
         let members_of = self.logs_size_limits(core).then(|| self.raft.configuration_index());
         let reserver = self.memory.reserver.get_or_insert_default();
         if reserver.term != term || reserver.config_index.is_some() != members_of.is_some() {
-            let Reserver { import_bytes, oom_size, is_needed_size_known, .. } = **reserver;
-            let fresh = Reserver::default();
-            **reserver = Reserver { term, oom_size, is_needed_size_known, import_bytes, ..fresh };
+            let MemoryReserver { import_bytes, oom_size, is_needed_size_known, .. } = **reserver;
+            let fresh = MemoryReserver::default();
+            **reserver =
+                MemoryReserver { term, oom_size, is_needed_size_known, import_bytes, ..fresh };
         } else if reserver.config_index == members_of && reserver.request.number > 0 {
             return false;
         }
@@ -165,7 +167,7 @@ impl Replica {
         true
     }
 
-    /// The bytes that the group reserves ahead of use.
+    /// Returns the bytes of memory that the group reserves in advance, so that its state machine can grow.
     fn memory_headroom(&self, core: &Core) -> u64 {
         let each = core.config.memory_max / HEADROOM_DIVISOR / core.memory.node_replicas();
         each.min(HEADROOM_MAX) + self.machine.bytes() / HEADROOM_DIVISOR
@@ -175,7 +177,7 @@ impl Replica {
         if self.slots.arriving_slots().is_empty() { 0 } else { self.memory_headroom(core) }
     }
 
-    fn request_memory(&mut self, core: &mut Core, now: Time, extra: RequestSize) {
+    fn request_memory(&mut self, core: &mut Core, now: Time, extra: ReservationSize) {
         let (size, usual) = (self.machine.bytes(), self.memory_headroom(core));
         let fence = (!self.is_multi_lane()).then(|| self.raft.last_index());
         let reserver = self.reserver_mut();
@@ -192,15 +194,16 @@ impl Replica {
             && !reserver.is_worth_evicting(size)
             && core.peers.versions.in_force.rules().can_forbid_eviction();
         let number = core.next_id();
-        reserver.request = Reserve { number, size, least, needed, desired, fence, no_eviction };
+        reserver.request =
+            ReserveRequest { number, size, least, needed, desired, fence, no_eviction };
         reserver.wanted_size =
             size + extra.headroom.max(for_command.map_or(0, |(_, needed)| needed));
         reserver.release_threshold = size.saturating_sub(usual);
-        (reserver.opened_at, reserver.asked_at, reserver.is_waiting) = (now, now, true);
+        (reserver.first_asked_at, reserver.asked_at, reserver.awaits_members) = (now, now, true);
         reserver.is_for_oom_command = for_command.is_some();
         reserver.offers.begin(now, desired.max(needed), |node| core.is_reachable(node));
-        if reserver.offered_size > desired.max(needed) {
-            reserver.refusal = None;
+        if reserver.reserved_size > desired.max(needed) {
+            reserver.memory_refusal = None;
         }
         reserver.apply_offers();
         let (request, nodes) = (reserver.request, reserver.offers.nodes());
@@ -220,7 +223,7 @@ impl Replica {
         let other_states_bytes = core.node_usage().saturating_sub(self.last_usage.state);
         if let Some(reserver) = &mut self.memory.reserver {
             reserver.offers.record(now, from, offer, reserver.request.number);
-            reserver.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
+            reserver.maybe_finish_request(MemoryRefusal { refused_at: now, other_states_bytes });
         }
     }
 
@@ -238,16 +241,16 @@ impl Replica {
             // Two groups may deadlock, each holding on one node the memory that the other awaits. After a staggered
             // delay one yields, and its command is deferred again. Until then the member repeats its request.
             let give_way_after = resend * (1 + (reserver.request.number + u64::from(group.0)) % 4);
-            if !reserver.is_waiting || now.since(reserver.opened_at).0 < give_way_after {
+            if !reserver.awaits_members || now.since(reserver.first_asked_at).0 < give_way_after {
                 return;
             }
             (reserver.oom_size, reserver.holds_commands) = (None, false);
         }
         // A rejected command is not retried, so stop reserving memory for it.
-        let is_refused = reserver.refusal.is_some();
+        let is_refused = reserver.memory_refusal.is_some();
         reserver.oom_size.take_if(|(min_size, _)| is_refused && *min_size > reserver.size_limit);
         reserver.headroom = 0;
-        self.request_memory(core, now, RequestSize::default());
+        self.request_memory(core, now, ReservationSize::default());
     }
 
     /// Forgets a node's memory requests and offers, because it came up or went down.
@@ -256,20 +259,20 @@ impl Replica {
         let (is_up, other_states_bytes) =
             (core.peers.is_up(node), core.node_usage() - self.last_usage.state);
         if let Some(reserver) = &mut self.memory.reserver
-            && reserver.offers.forget(node, is_up)
+            && reserver.offers.forget_offer(node, is_up)
         {
-            // An impossible index forces a new request to all members with the next commands.
+            // Set a configuration index that never matches, so that the next commands ask all members for memory again.
             reserver.config_index =
                 reserver.config_index.map(|index| if is_up { Index(u64::MAX) } else { index });
-            reserver.refusal = None;
-            reserver.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
+            reserver.memory_refusal = None;
+            reserver.maybe_finish_request(MemoryRefusal { refused_at: now, other_states_bytes });
         }
     }
 
     /// After entries were applied: requests more memory if a command ran out, or less if the state has shrunk.
     #[inline]
-    pub(super) fn check_growth(&mut self, core: &mut Core, now: Time) {
-        let stopped = self.machine.take_memory_need();
+    pub(super) fn check_state_growth(&mut self, core: &mut Core, now: Time) {
+        let stopped = self.machine.take_required_memory();
         if let Some(excess) = self.machine.take_excess_data_bytes() {
             self.record_maxmemory_hit(core, now, excess);
         }
@@ -287,11 +290,15 @@ impl Replica {
         }
         let reserver = self.reserver_mut();
         if let Some(RequiredMemory { bytes, is_size_known }) = stopped {
-            // Request a minimum size, because recording the deferred command in its session also takes memory.
+            // Request at least `REQUEST_BYTES_MIN` more, since recording the deferred command in its session takes
+            // memory too.
             let min_size = bytes.max(size + REQUEST_BYTES_MIN);
-            // Keep the largest need, so that a smaller deferred command does not displace a larger one.
-            let earlier =
-                reserver.oom_size.filter(|_| reserver.refusal.is_none()).map_or(0, |it| it.0);
+            // Keep the largest memory requirement, so that a small deferred command does not cancel a large one's
+            // reservation.
+            let earlier = reserver
+                .oom_size
+                .filter(|_| reserver.memory_refusal.is_none())
+                .map_or(0, |it| it.0);
             if min_size >= earlier {
                 reserver.is_needed_size_known = is_size_known;
             }
@@ -309,7 +316,7 @@ impl Replica {
         self.sync_request_members(core);
         let headroom = self.memory_headroom(core) + self.reserver_mut().headroom;
         let imports = self.slot_headroom(core);
-        self.request_memory(core, now, RequestSize { headroom, imports, deficit: None });
+        self.request_memory(core, now, ReservationSize { headroom, imports, deficit: None });
     }
 
     /// Resends the memory request to members that have not answered, and releases an expired reservation for a command.
@@ -320,11 +327,12 @@ impl Replica {
         let proposes = self.is_leader() || self.is_multi_lane();
         self.memory.reserver.take_if(|reserver| !proposes || reserver.term != term);
         let Some(reserver) = self.memory.reserver.as_deref_mut() else { return };
-        if reserver.is_waiting {
+        if reserver.awaits_members {
             reserver.offers.exclude_silent(now, timeout);
-            reserver.maybe_finish_request(MemoryRefusal { at: now, other_states_bytes });
+            reserver.maybe_finish_request(MemoryRefusal { refused_at: now, other_states_bytes });
         }
-        if reserver.is_waiting && now.since(reserver.asked_at).0 >= timeout.0 / RESENDS_PER_TIMEOUT
+        if reserver.awaits_members
+            && now.since(reserver.asked_at).0 >= timeout.0 / RESENDS_PER_TIMEOUT
         {
             reserver.asked_at = now;
             let (request, awaited) =
@@ -343,14 +351,16 @@ impl Replica {
         let reserver = self.reserver_mut();
         let resend = now + Micros(core.config.election_timeout.0.div_ceil(RESENDS_PER_TIMEOUT));
         let need_ends = reserver.oom_size.map(|(_, until)| until).filter(|&until| until > now);
-        if let Some(at) = reserver.is_waiting.then_some(resend).into_iter().chain(need_ends).min() {
+        if let Some(at) =
+            reserver.awaits_members.then_some(resend).into_iter().chain(need_ends).min()
+        {
             self.memory.schedule_check(&mut core.memory, self.group, at);
         }
     }
 
     /// Returns the bytes still available for incoming slots on every member, after allowing for entries in flight.
     pub(super) fn slot_capacity(&self) -> u64 {
-        self.slot_capacity_within(self.memory.reserver.as_deref().map_or(0, |it| it.offered_size))
+        self.slot_capacity_within(self.memory.reserver.as_deref().map_or(0, |it| it.reserved_size))
     }
 
     /// Returns the bytes available for incoming slots if every member can hold a state of `offered` bytes.
@@ -362,36 +372,40 @@ impl Replica {
         offered.saturating_sub(taken + reserver.import_bytes)
     }
 
-    /// Reserves the `reserved` total bytes for incoming slots. If slots wait for memory, `shortfall` has the smallest
+    /// Reserves `import_bytes` in total for incoming slots. If slots wait for memory, `shortfall` has the smallest
     /// shortfall of any one slot and the total shortfall, in bytes.
     pub(crate) fn reserve_for_slots(
         &mut self,
         core: &mut Core,
         now: Time,
-        reserved: u64,
+        import_bytes: u64,
         shortfall: Option<(u64, u64)>,
     ) {
         if let Some(reserver) =
-            self.memory.reserver.as_deref_mut().filter(|it| it.import_bytes != reserved)
+            self.memory.reserver.as_deref_mut().filter(|it| it.import_bytes != import_bytes)
         {
-            reserver.import_bytes = reserved;
+            reserver.import_bytes = import_bytes;
             reserver.apply_offers();
         }
-        if !self.is_leader() || reserved == 0 && shortfall.is_none() {
+        if !self.is_leader() || import_bytes == 0 && shortfall.is_none() {
             return;
         }
         let has_new_members = self.sync_request_members(core);
         let (capacity, usual) = (self.slot_capacity(), self.memory_headroom(core));
         let shortfall = shortfall.filter(|&(_, all)| all > capacity);
         let reserver = self.reserver_mut();
-        reserver.import_bytes = reserved;
+        reserver.import_bytes = import_bytes;
         let may_ask = !reserver.is_partly_granted || now.since(reserver.asked_at) >= REFUSAL_TTL;
         let is_low = shortfall.is_some() || capacity < usual / 2;
-        if has_new_members || is_low && may_ask && !reserver.is_waiting {
+        if has_new_members || is_low && may_ask && !reserver.awaits_members {
             let headroom =
                 if reserver.config_index.is_some() { usual + reserver.headroom } else { 0 };
-            let imports = usual + reserved + shortfall.map_or(0, |(_, all)| all);
-            self.request_memory(core, now, RequestSize { headroom, imports, deficit: shortfall });
+            let imports = usual + import_bytes + shortfall.map_or(0, |(_, all)| all);
+            self.request_memory(
+                core,
+                now,
+                ReservationSize { headroom, imports, deficit: shortfall },
+            );
         }
     }
 

@@ -25,7 +25,7 @@ impl Core {
             state_bytes: held.state,
             data_bytes: held.data_bytes,
             evictable: held.evictable,
-            pending_removal: held.pending_removal,
+            pending_removal_bytes: held.pending_removal,
             total: held.state + reserved,
             incoming_snapshots: held.incoming_snapshot,
             cow_images: self.memory.image_bytes,
@@ -53,7 +53,7 @@ impl Core {
 
     /// Whether the node's memory has been divided among its cores, which happens once all have loaded their logs.
     pub(super) const fn has_memory_share(&self) -> bool {
-        self.is_only_core() || self.memory.share.has_completed_round(1)
+        self.is_only_core() || self.memory.share.has_completed_rebalance(1)
     }
 
     /// Whether some request on the node waits for more memory than is free.
@@ -95,15 +95,15 @@ impl Core {
             return 0;
         }
         let share = &mut self.memory.share;
-        if share.requested_round <= share.reports_sent {
-            share.requested_round = share.reports_sent + 1;
+        if share.requested_rebalance <= share.reports_sent {
+            share.requested_rebalance = share.reports_sent + 1;
             if self.config.core == BALANCER_CORE {
                 share.balancer.request_round();
             } else {
                 share.send(BALANCER_CORE, MemoryBody::RebalanceRequest);
             }
         }
-        share.requested_round
+        share.requested_rebalance
     }
 
     /// Requests a memory redistribution if this core's usage has changed enough, and starts one that is due.
@@ -119,7 +119,7 @@ impl Core {
         } else if self.should_report_usage() {
             self.request_rebalance();
         }
-        if self.memory.share.balancer.maybe_begin(now, self.config.smp) {
+        if self.memory.share.balancer.maybe_begin_round(now, self.config.smp) {
             for core in 1..self.config.smp {
                 self.memory.share.send(CoreId(core), MemoryBody::CollectUsage);
             }
@@ -132,7 +132,7 @@ impl Core {
             (self.memory_usage(), self.memory.share.last_report);
         // Report when a shortage begins or ends, so that the other cores start or stop releasing memory.
         let needs = self.memory.share.demand.needed > 0;
-        let is_settled = self.memory.share.has_completed_round(self.memory.share.reports_sent);
+        let is_settled = self.memory.share.has_completed_rebalance(self.memory.share.reports_sent);
         if is_settled && needs != (demand.needed > 0 && self.budget().is_contended) {
             return true;
         }
@@ -148,7 +148,7 @@ impl Core {
         };
         let (memory, limit) = (self.config.memory_max, self.data_limit());
         let threshold = threshold_for(memory);
-        let kept = |it: UsageBytes| it.data_bytes - it.evictable - it.pending_removal;
+        let kept = |it: UsageBytes| it.data_bytes - it.evictable - it.pending_removal_bytes;
         usage.state_bytes.abs_diff(reported.state_bytes) >= near(memory, self.node_usage())
             || usage.data_bytes.abs_diff(reported.data_bytes) >= near(limit, self.node_data_bytes())
             || kept(usage).abs_diff(kept(reported)) >= near(limit, self.unevictable_bytes())
@@ -200,7 +200,9 @@ impl Core {
     }
 
     fn handle_usage_report(&mut self, now: Time, from: CoreId, stats: CoreMemoryReport) {
-        let Some(reports) = self.memory.share.balancer.add(now, from, stats) else { return };
+        let Some(reports) = self.memory.share.balancer.record_report(now, from, stats) else {
+            return;
+        };
         let shares =
             divide_memory(&reports, self.config.memory_max, self.config.overcommit_bytes_max());
         for (share, core) in shares.into_iter().zip((0..).map(CoreId)) {
@@ -210,7 +212,7 @@ impl Core {
 
     const fn set_memory_allotment(&mut self, core_share: CoreShare) {
         let share = &mut self.memory.share;
-        (share.allotment, share.completed_rounds, share.has_new_memory) =
+        (share.allotment, share.completed_rebalances, share.has_new_memory) =
             (core_share, share.reports_sent, true);
     }
 
@@ -223,7 +225,7 @@ impl Core {
     pub(crate) fn image_budget(&self) -> u64 {
         let (others, own) = (self.memory.share.other_cores_usage(), self.memory.image_bytes);
         let taken = self.node_usage() + self.usage.incoming_snapshot + others.incoming_snapshots;
-        let available = self.footprint_max().saturating_sub(taken);
+        let available = self.memory_footprint_max().saturating_sub(taken);
         let available = available.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
         let part =
             u128::from(available) * u128::from(own) / u128::from((own + others.cow_images).max(1));

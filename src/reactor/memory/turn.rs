@@ -3,10 +3,10 @@
 use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{MemoryMessage, PeerBody};
 
-use super::eviction_poll::decode_ranks;
+use super::eviction_poll::decode_eviction_ranks;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{EvictionQuota, MemoryDemand, Report};
+use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryDemand};
 use crate::replica::Replica;
 
 /// How often unused reservations are reclaimed while any group waits for memory.
@@ -46,12 +46,12 @@ pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: usize) {
         replica.expire_reservations(core, now);
     }
     replica.sync_eviction_policy(core, now);
-    replica.check_growth(core, now);
+    replica.check_state_growth(core, now);
     replica.track_peak_size(core);
 }
 
-/// At the end of a turn: reports to the other cores if needed, and has waiting groups served if
-/// memory was freed.
+/// At the end of an event-loop turn: reports memory usage to other cores if needed, and wakes the groups that wait for
+/// memory if some was freed.
 #[inline]
 pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
     let MemoryDemand { needed, stalled_bytes, .. } = core.memory.share.demand;
@@ -60,7 +60,7 @@ pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
     core.memory.share.has_new_memory |= has_room;
     core.maybe_rebalance_memory(now);
     core.schedule_eviction_poll();
-    core.memory.share.drain_into(&mut core.core_sends);
+    core.memory.share.drain_into(&mut core.mesh_sends);
 }
 
 fn fire_timers(host: &mut Host, now: Time) {
@@ -129,7 +129,7 @@ fn wake_stalled(host: &mut Host) {
         };
         least = Some(least.map_or(growth, |least| least.min(growth)));
         host.touch(i);
-        host.merges.schedule_merge(group);
+        host.merge_queues.schedule_merge(group);
     }
     host.core.memory.share.demand.stalled_bytes = least.unwrap_or(0);
 }
@@ -169,11 +169,17 @@ impl Replica {
             MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
-                let (group, sample) = (self.group, decode_ranks(ranks));
+                let (group, sample) = (self.group, decode_eviction_ranks(ranks));
                 let (size, unconfirmed) = (data, unsure);
                 let (evictable_bytes, in_use_bytes) = (evictable, spared);
-                let report =
-                    Report { group, size, unconfirmed, evictable_bytes, in_use_bytes, sample };
+                let report = EvictionReport {
+                    group,
+                    size,
+                    unconfirmed,
+                    evictable_bytes,
+                    in_use_bytes,
+                    sample,
+                };
                 core.handle_leader_report(now, number, report);
             }
             MemoryMessage::Evict { bytes, data, rank_min } => {

@@ -19,18 +19,19 @@ pub(super) fn send_to_lane(host: &mut Host, lane: GroupId, body: ToLane) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane, smp);
     if to == own {
-        return host.merges.local_messages.push_back((lane, body));
+        return host.merge_queues.local_messages.push_back((lane, body));
     }
     let body = Box::new(LaneMessage(LaneBody::ToLane(body.into_remote(own, to))));
-    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
+    host.core.mesh_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
 pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let base = lane.base();
-    let reader = host.merges.receiver_for(lane);
+    let reader = host.merge_queues.receiver_for(lane);
     match body {
         FromLane::Report(report) => {
-            let received_all = std::mem::replace(&mut reader.report, report).receives_all_entries;
+            let received_all =
+                std::mem::replace(&mut reader.last_report, report).receives_all_entries;
             if received_all != report.receives_all_entries
                 && let Some(i) = host.index_of(base)
             {
@@ -47,21 +48,21 @@ pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: 
         }
         FromLane::ReadIndex { round, index } => finish_read_round(host, lane, round, index),
         FromLane::LogSkipRequest { upto } => return answer_log_skip_request(host, now, lane, upto),
-        FromLane::LogFull => _ = host.merges.snapshot_requests.insert(base),
+        FromLane::LogFull => _ = host.merge_queues.snapshot_requests.insert(base),
         FromLane::Removed => {
             let rounds: Vec<u64> = reader.read_rounds.iter().map(|(round, _)| *round).collect();
             for round in rounds {
                 finish_read_round(host, lane, round, None);
             }
-            let waiting = host.merges.receiver_for(lane).take_waiters_upto(Index(u64::MAX));
-            host.merges.forget(lane);
+            let waiting = host.merge_queues.receiver_for(lane).take_waiters_upto(Index(u64::MAX));
+            host.merge_queues.remove_lane_reader(lane);
             fail_waiters(&mut host.core, lane, &waiting, Outcome::Unknown);
         }
     }
-    host.merges.schedule_merge(base);
+    host.merge_queues.schedule_merge(base);
 }
 
-/// Passes a lane's committed entries to the merge, and keeps the requests that await them.
+/// Queues one lane's committed entries to be merged with the group's other logs, and keeps their waiting clients.
 fn receive_entries(
     host: &mut Host,
     now: Time,
@@ -74,7 +75,7 @@ fn receive_entries(
     let replica = state.map(|i| &mut host.replicas[i]);
     let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
     let merger = replica.and_then(|replica| replica.lanes.merger.as_mut());
-    let reader = host.merges.receiver_for(lane);
+    let reader = host.merge_queues.receiver_for(lane);
     // Drop entries that answer an outdated request, because the lane sends them again for the current one.
     let mut merger = merger.filter(|it| {
         !it.was_state_replaced && reader.entry_request == EntryRequest::Entries(asked)
@@ -96,7 +97,7 @@ fn receive_entries(
 
 /// Completes a read round with the lane's read index; `None` if the round failed.
 fn finish_read_round(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>) {
-    let reader = host.merges.receiver_for(lane);
+    let reader = host.merge_queues.receiver_for(lane);
     let Some(at) = reader.read_rounds.iter().position(|(known, _)| *known == round) else { return };
     let (_, context) = reader.read_rounds.swap_remove(at);
     let Some(i) = host.index_of(lane.base()) else { return };
@@ -112,7 +113,7 @@ fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, upto: Inde
     if let Some(i) = state.filter(stays) {
         let replica = &mut host.replicas[i];
         if replica.applied_in_lane(lane) >= upto {
-            host.merges.snapshot_requests.insert(lane.base());
+            host.merge_queues.snapshot_requests.insert(lane.base());
         } else if !replica.is_quarantined() {
             replica.quarantine_for_gap(&mut host.core, now);
             host.touch(i);
@@ -122,7 +123,8 @@ fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, upto: Inde
     }
 }
 
-/// Sends each lane the merge's requests and progress. Returns whether the next needed entry is missing on this node.
+/// Asks each of a group's extra Raft logs for its next entries, and reports the state machine's progress to it. Returns
+/// whether the next needed entry is missing on this node.
 pub(super) fn update_lanes(host: &mut Host, merger: &mut Merger, readers: &mut Readers) -> bool {
     let (is_new, map) = (std::mem::take(&mut merger.was_state_replaced), host.core.map.clone());
     merger.has_new_snapshot = false;
@@ -142,11 +144,14 @@ pub(super) fn update_lanes(host: &mut Host, merger: &mut Merger, readers: &mut R
         };
         if is_available {
             let request = host.core.next_id();
-            (reader.entry_request, reader.is_saturated) = (EntryRequest::Entries(request), false);
+            (reader.entry_request, reader.is_apply_backlogged) =
+                (EntryRequest::Entries(request), false);
             send_to_lane(host, lane, ToLane::Subscribe { request, next_index });
         }
-        if std::mem::replace(&mut reader.is_saturated, merger.is_saturated) != merger.is_saturated {
-            send_to_lane(host, lane, ToLane::Backpressure(merger.is_saturated));
+        if std::mem::replace(&mut reader.is_apply_backlogged, merger.is_apply_backlogged)
+            != merger.is_apply_backlogged
+        {
+            send_to_lane(host, lane, ToLane::Backpressure(merger.is_apply_backlogged));
         }
         let point = match &merger.snapshot_positions {
             _ if is_planted(PlantedBug::LaneForgetsTooSoon) => merger.merge.point(lane),
@@ -158,50 +163,52 @@ pub(super) fn update_lanes(host: &mut Host, merger: &mut Merger, readers: &mut R
             reader.snapshot_index = point.index;
             send_to_lane(host, lane, ToLane::SnapshotDurable(Box::new(meta)));
         }
-        let wanted = merger.merge.wanted(lane, reader.report.last_timestamp);
+        let wanted = merger.merge.wanted(lane, reader.last_report.last_timestamp);
         advance_time(host, lane, reader, wanted);
     }
     has_gap
 }
 
-/// Asks the lanes led here to advance to the highest timestamp of any lane, although this node does not merge them. The
-/// merges on other nodes may be waiting for these lanes.
+/// Advances a group's extra logs led here to the highest timestamp of any of its logs, although this node does not
+/// apply them. Other nodes merge the logs by timestamp, and may be waiting for these.
 pub(super) fn update_lanes_without_state(host: &mut Host, base: GroupId, readers: &mut Readers) {
     let own = host.index_of(base).map(|i| host.replicas[i].raft.last_timestamp());
-    let stamps = readers.values().map(|reader| reader.report.last_timestamp).chain(own);
+    let stamps = readers.values().map(|reader| reader.last_report.last_timestamp).chain(own);
     let highest = stamps.max().unwrap_or_default();
     for (&lane, reader) in readers {
         if own.is_none() && reader.entry_request != EntryRequest::NoEntries {
             reader.entry_request = EntryRequest::NoEntries;
-            // The pending reads were dropped with the state machine, and a new one restarts its round numbers.
+            // Forget the read-index requests: their reads were dropped with the state machine, and a new one reuses
+            // their IDs.
             reader.read_rounds.clear();
             let request = host.core.next_id();
             send_to_lane(host, lane, ToLane::Subscribe { request, next_index: None });
         }
-        let behind = reader.report.last_timestamp < highest;
+        let behind = reader.last_report.last_timestamp < highest;
         advance_time(host, lane, reader, Some(highest).filter(|_| behind));
     }
 }
 
-/// Asks a lane that is led here to advance to the timestamp that other lanes wait for, unless it was already asked.
+/// Asks a lane that is led here to append an entry at timestamp `stamp`, which the group's other logs wait for. Does
+/// nothing if it was already asked.
 fn advance_time(host: &mut Host, lane: GroupId, reader: &mut LaneReader, stamp: Option<WallTime>) {
-    let leads = reader.report.role == LaneRole::Leader;
+    let leads = reader.last_report.role == LaneRole::Leader;
     if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > reader.target_timestamp) {
         reader.target_timestamp = stamp;
-        send_to_lane(host, lane, ToLane::AdvanceTo(stamp));
+        send_to_lane(host, lane, ToLane::AdvanceTimestamp(stamp));
     }
 }
 
-/// Answers `Unknown` to the requests whose lanes' entries will not be merged here.
+/// Answers `Unknown` to clients that wait for entries of a group's extra logs which this node will never apply.
 pub(super) fn fail_unmerged(core: &mut Core, merger: &Merger, readers: &mut Readers, all: bool) {
     for (&lane, reader) in readers {
-        let merged = merger.merge.point(lane).map_or(Index::ZERO, |point| point.index);
-        let lost = reader.take_waiters_upto(if all { Index(u64::MAX) } else { merged });
+        let last_merged = merger.merge.point(lane).map_or(Index::ZERO, |point| point.index);
+        let lost = reader.take_waiters_upto(if all { Index(u64::MAX) } else { last_merged });
         fail_waiters(core, lane, &lost, Outcome::Unknown);
     }
 }
 
-/// Asks a lane for the read index of the round `context`.
+/// Requests a Raft read index from a secondary lane, for the batch of reads with the ID `context`.
 pub(super) fn query_lane(host: &mut Host, lane: GroupId, reader: &mut LaneReader, context: u64) {
     let round = host.core.next_id();
     reader.read_rounds.push((round, context));

@@ -70,7 +70,7 @@ fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes
         return handle_from_lane(host, now, lane, body);
     }
     let body = Box::new(LaneMessage(LaneBody::FromLane(body.into_remote(own, to))));
-    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
+    host.core.mesh_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
 pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
@@ -86,7 +86,7 @@ pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, 
         ToLane::Subscribe { request, next_index } => {
             let entries = |next_index| Subscription::Entries { request, next_index };
             sender.subscription = next_index.map_or(Subscription::NoEntries, entries);
-            sender.is_saturated = false;
+            sender.is_apply_backlogged = false;
         }
         ToLane::SnapshotDurable(meta) => {
             sender.skippable_index = sender.skippable_index.max(meta.index);
@@ -94,19 +94,18 @@ pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, 
             sender.snapshot_requested_at = None;
         }
         ToLane::AllowLogSkip { upto } => sender.skippable_index = sender.skippable_index.max(upto),
-        ToLane::AdvanceTo(stamp) => {
+        ToLane::AdvanceTimestamp(stamp) => {
             sender.target_timestamp = sender.target_timestamp.max(stamp);
             sender.clock.follow(wall, stamp);
         }
         ToLane::Commands(proposal, _) => return host.queue_lane_commands(i, proposal),
-        ToLane::Backpressure(is_saturated) => sender.is_saturated = is_saturated,
+        ToLane::Backpressure(is_saturated) => sender.is_apply_backlogged = is_saturated,
         ToLane::ReadIndex { round } => sender.pending_reads.push(round),
     }
-    host.merges.schedule_flush(i);
+    host.merge_queues.schedule_flush(i);
 }
 
-/// Fails the commands or the read of a message for a lane that is not here, so that no client waits
-/// for it.
+/// Fails the commands or read-index request sent to a lane without a replica here, so that no client keeps waiting.
 fn fail_for_absent_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
     match body {
         ToLane::Commands(proposal, _) => {
@@ -119,8 +118,8 @@ fn fail_for_absent_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane)
     }
 }
 
-/// Advances a lane to the other lanes' timestamp, and sends its updates to the state machine. Returns whether its
-/// replica has effects to perform.
+/// Advances a secondary lane's log to the timestamp of its group's other logs, and sends its new entries and status to
+/// the state machine. Returns whether its replica has effects to perform.
 pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
     let (own, lane) = (host.core.config.node, host.replicas[i].group);
     if !host.replicas[i].is_hosted() {
@@ -177,7 +176,7 @@ fn forward_entries(host: &mut Host, now: Time, i: usize) {
         Subscription::Entries { request, next_index };
     send_to_state(host, now, lane, FromLane::Entries { request, entries });
     if next_index <= applied {
-        host.merges.schedule_flush(i);
+        host.merge_queues.schedule_flush(i);
     }
 }
 
@@ -219,8 +218,7 @@ pub(crate) fn report_lane_removed(host: &mut Host, now: Time, lane: GroupId) {
     }
 }
 
-/// Has a lane's leader propose an empty entry at `stamp`, which other lanes have reached and wait
-/// for.
+/// Proposes an empty entry at timestamp `stamp`, so that the group's other logs need not wait for this one.
 pub(super) fn advance_timestamp(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
     // The whole group stalls without this entry, so it may use all log space except that kept for terms and votes.
     let may_write = !host.core.persistence.is_reserve_low();

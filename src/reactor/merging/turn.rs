@@ -1,4 +1,5 @@
-//! The merge work of each event-loop turn: forwards requests to lanes, and applies their entries in merged order.
+//! Drives multi-leader groups in each event-loop turn: forwards requests to their Raft logs (lanes), and applies the
+//! logs' entries in one merged order.
 
 use sunstar_base::{GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
@@ -21,24 +22,25 @@ use crate::state::current_entry::apply_empty_entry;
 use crate::state::merging::endpoints::{LaneReader, Readers};
 use crate::state::merging::{LaneState, Merger, to_merge_entry};
 
-/// The approximate bytes of merged entries that a group applies at once, as for a group with one lane.
+/// The approximate bytes of entries that a multi-leader group applies at once; the same as for an ordinary group.
 const BYTES_PER_TURN: usize = 1 << 20;
 
 /// How often the lanes and state machines of one core exchange messages within an event-loop turn, so that a state's
 /// request is answered in the same turn.
-const EXCHANGES_PER_TURN: usize = 3;
+const MESSAGE_ROUNDS_PER_TURN: usize = 3;
 
-/// Schedules a merge or a lane's report, if the replica at `i` has something new.
+/// If the multi-leader replica at `i` has new entries or status, schedules passing them to its state machine.
 pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
     let replica = &host.replicas[i];
     if replica.lanes.is_stateless() {
         if replica.has_lane_updates(host.core.config.node) {
-            host.merges.schedule_flush(i);
+            host.merge_queues.schedule_flush(i);
         }
-    } else if (replica.lanes.merger.is_some() || host.merges.receivers.contains_key(&replica.group))
+    } else if (replica.lanes.merger.is_some()
+        || host.merge_queues.lane_readers.contains_key(&replica.group))
         && replica.has_merge_work()
     {
-        host.merges.due_groups.insert(replica.group);
+        host.merge_queues.groups_to_merge.insert(replica.group);
     }
 }
 
@@ -49,22 +51,23 @@ pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, bod
     }
 }
 
-/// Flushes this core's lanes and merges their new entries. Returns whether any replica has effects to perform.
+/// Passes the new entries of multi-leader groups' logs to their state machines, and applies them in merged order.
+/// Returns whether any replica has effects to perform.
 pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     let mut touched = false;
-    for _ in 0..EXCHANGES_PER_TURN {
-        if !host.merges.is_due() {
+    for _ in 0..MESSAGE_ROUNDS_PER_TURN {
+        if !host.merge_queues.has_pending_work() {
             break;
         }
-        for i in std::mem::take(&mut host.merges.lanes_to_flush) {
+        for i in std::mem::take(&mut host.merge_queues.lanes_to_flush) {
             if flush_lane(host, now, i) {
                 host.touch(i);
                 touched = true;
             }
             host.update_usage(i);
         }
-        for base in std::mem::take(&mut host.merges.due_groups) {
-            let mut readers = host.merges.receivers.remove(&base).unwrap_or_default();
+        for base in std::mem::take(&mut host.merge_queues.groups_to_merge) {
+            let mut readers = host.merge_queues.lane_readers.remove(&base).unwrap_or_default();
             if let Some(i) =
                 host.index_of(base).filter(|&i| host.replicas[i].lanes.merger.is_some())
             {
@@ -74,7 +77,7 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
                 update_lanes_without_state(host, base, &mut readers);
             }
             if !readers.is_empty() {
-                host.merges.receivers.insert(base, readers);
+                host.merge_queues.lane_readers.insert(base, readers);
             }
         }
         deliver_to_local_lanes(host, now);
@@ -82,20 +85,20 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     touched
 }
 
-/// Delivers the messages from state machines on this core to lanes on this core.
+/// Delivers the messages from state machines to their groups' extra Raft logs (lanes), if both are on this core.
 fn deliver_to_local_lanes(host: &mut Host, now: Time) {
-    while let Some((lane, body)) = host.merges.local_messages.pop_front() {
+    while let Some((lane, body)) = host.merge_queues.local_messages.pop_front() {
         handle_message_to_lane(host, now, lane, body);
     }
 }
 
 /// Returns the secondary lane that accepts this node's commands and reads for a group; `None` for the first lane. It is
 /// the lowest one led here, so that a client's requests stay in order.
-pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
+pub(crate) fn lane_for_requests(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
     let merger = replica.lanes.merger.as_ref()?;
-    let readers = host.merges.receivers.get(&replica.group)?;
-    merger.lane_for(replica, readers)
+    let readers = host.merge_queues.lane_readers.get(&replica.group)?;
+    merger.lane_for_requests(replica, readers)
 }
 
 /// Checks that a group can accept `bytes` more of commands through `lane`, or through its first lane if `None`.
@@ -115,11 +118,11 @@ pub(crate) fn admit_commands(
 
 /// Forwards each group's queued commands to the secondary lane that accepts them, if there is one.
 pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
-    if host.merges.receivers.is_empty() {
+    if host.merge_queues.lane_readers.is_empty() {
         return;
     }
     for i in std::mem::take(&mut host.proposal_queue) {
-        if let Some(lane) = lane_for(host, i)
+        if let Some(lane) = lane_for_requests(host, i)
             && host.replicas[i].prepare_size_limit(&mut host.core, now)
         {
             let time = host.log_time(i, now);
@@ -152,16 +155,16 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     let mut merger = host.replicas[base].lanes.merger.take().expect("looked at before");
     let whole = merger.feed_first_lane(wall, &host.replicas[base]);
     for (&lane, reader) in &*readers {
-        merger.merge.appended(wall, lane, reader.report.last_timestamp);
+        merger.merge.appended(wall, lane, reader.last_report.last_timestamp);
     }
-    // Entries that an installed snapshot includes are not merged here, so their outcome is unknown.
+    // Fail the requests whose entries an installed snapshot covers: this node never applies them to learn the result.
     let replica = &mut host.replicas[base];
     let (group, is_quarantined) = (replica.group, replica.is_quarantined());
-    let merged = merger.merge.point(group).map_or(Index::ZERO, |point| point.index);
-    replica.fail_proposed_upto(&mut host.core, merged);
+    let last_merged = merger.merge.point(group).map_or(Index::ZERO, |point| point.index);
+    replica.fail_proposed_upto(&mut host.core, last_merged);
     fail_unmerged(&mut host.core, &merger, readers, is_quarantined);
     let before = merger.merge.index();
-    let was_awaited = host.replicas[base].time.expirer.is_awaited;
+    let was_awaited = host.replicas[base].time.expirer.has_waiting_read;
     let answer = |replica: &mut Replica, core: &mut Core, merger: &Merger| {
         replica.answer_confirmed_reads(core, wall, |lane, index| {
             matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
@@ -172,9 +175,9 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merger));
     let has_more = apply_merged(host, base, &mut merger, readers, now, wall);
     if answer(&mut host.replicas[base], &mut host.core, &merger) || has_more {
-        host.merges.due_groups.insert(group);
+        host.merge_queues.groups_to_merge.insert(group);
     }
-    merger.is_saturated =
+    merger.is_apply_backlogged =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
     let has_gap = update_lanes(host, &mut merger, readers) || !whole;
     start_read_round(host, now, base, &merger, readers);
@@ -186,7 +189,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     let mut touched = merger.merge.index() > before
         || !replica.output.is_empty()
         || replica.machine.is_suspended()
-        || replica.time.expirer.is_awaited && !was_awaited;
+        || replica.time.expirer.has_waiting_read && !was_awaited;
     replica.lanes.merger = Some(merger);
     if has_gap && !is_quarantined {
         replica.quarantine_for_gap(&mut host.core, now);
@@ -198,7 +201,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     touched
 }
 
-/// Applies merged entries, up to the limit for one event-loop turn. Returns whether there may be more.
+/// Applies a multi-leader group's entries in merged order, up to the turn's limit. Returns whether more may remain.
 fn apply_merged(
     host: &mut Host,
     base: usize,
@@ -209,19 +212,20 @@ fn apply_merged(
 ) -> bool {
     let replica = &mut host.replicas[base];
     let mut left = BYTES_PER_TURN;
-    while left > 0 && replica.may_start_work(&host.core) {
-        if !replica.may_merge(&mut host.core, now, merger.next_commands()) {
+    while left > 0 && replica.may_apply_or_read(&host.core) {
+        if !replica.may_merge(&mut host.core, now, merger.next_command_payload()) {
             return false;
         }
-        let Some(merged) = merger.merge.take_merged(wall) else { return false };
-        merger.mean_wait = merger.mean_wait - merger.mean_wait / 16 + merged.waited.0;
-        let Entry { index, term, .. } = merged.entry;
-        left = left.saturating_sub(merged.entry.cost());
-        let waiting = match readers.get_mut(&merged.lane) {
+        let Some(next) = merger.merge.take_merged(wall) else { return false };
+        merger.scaled_mean_wait =
+            merger.scaled_mean_wait - merger.scaled_mean_wait / 16 + next.waited.0;
+        let Entry { index, term, .. } = next.entry;
+        left = left.saturating_sub(next.entry.cost());
+        let waiting = match readers.get_mut(&next.lane) {
             Some(reader) => reader.take_waiters(index),
             None => replica.take_entry_waiters(&mut host.core, term, index),
         };
-        replica.apply_merged(&mut host.core, merged, waiting);
+        replica.apply_merged(&mut host.core, next, waiting);
     }
     true
 }
@@ -235,7 +239,7 @@ fn start_read_round(
     readers: &mut Readers,
 ) {
     let replica = &mut host.replicas[base];
-    let lane = merger.lane_for(replica, readers);
+    let lane = merger.lane_for_requests(replica, readers);
     let Some((lane, reader)) = lane.and_then(|lane| Some((lane, readers.get_mut(&lane)?))) else {
         return replica.start_read_round(&mut host.core, now);
     };
@@ -244,14 +248,14 @@ fn start_read_round(
     }
 }
 
-/// Starts a snapshot of a state whose lanes need it to free log space on their cores.
+/// Starts a snapshot of a multi-leader group's state machine, if one of its logs needs that to be compacted.
 pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
-    for group in host.merges.snapshot_requests.clone() {
+    for group in host.merge_queues.snapshot_requests.clone() {
         let state = host.index_of(group);
         if state.is_some_and(|i| !host.may_snapshot(i) || host.replicas[i].machine.is_suspended()) {
             continue;
         }
-        host.merges.snapshot_requests.remove(&group);
+        host.merge_queues.snapshot_requests.remove(&group);
         if let Some(i) = state {
             return host.core.start_compaction(&mut host.replicas[i], effects);
         }
@@ -259,8 +263,8 @@ pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
 }
 
 impl Merger {
-    /// Passes the new committed entries of the group's own log to the merge. Returns whether the
-    /// log still had all that the merge needs.
+    /// Queues the newly committed entries of the group's first log for merging with its other logs. Returns false if a
+    /// needed entry is no longer available.
     fn feed_first_lane(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());
         self.last_log_position = (upto, own.raft.last_timestamp());
@@ -276,17 +280,17 @@ impl Merger {
         true
     }
 
-    /// Returns the secondary lane that accepts this node's requests: see [`lane_for`].
-    fn lane_for(&self, own: &Replica, readers: &Readers) -> Option<GroupId> {
-        // After an outage only the first lane's leader knows the log time. A key written before that leader has logged
-        // it would have its TTL shortened by the length of the outage.
+    /// Returns the extra Raft log of a multi-leader group that takes this node's client requests: see [`lane_for_requests`].
+    fn lane_for_requests(&self, own: &Replica, readers: &Readers) -> Option<GroupId> {
+        // After an outage, only the leader of the group's first log knows the current entry timestamp. A key written
+        // through another log before that is logged would have its TTL shortened by the length of the outage.
         let lacks_time = !own.time.includes_outages() && own.machine.rules().counts_outages();
         if own.is_leader() || lacks_time {
             return None;
         }
         let lane_with_role = |role| {
             let of = |(lane, reader): (&GroupId, &LaneReader)| {
-                (reader.report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
+                (reader.last_report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
             };
             readers.iter().find_map(of)
         };
@@ -296,8 +300,7 @@ impl Merger {
 }
 
 impl Replica {
-    /// Whether the replica's log has entries that the merge has not seen, or the merge has other
-    /// work.
+    /// Whether merging the group's logs must run again: the log, state or snapshot has changed, or reads are due.
     fn has_merge_work(&self) -> bool {
         let Some(merger) = &self.lanes.merger else { return true };
         merger.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
@@ -306,12 +309,12 @@ impl Replica {
             || self.requests.has_reads_due()
     }
 
-    /// Applies an entry in its place in the merged order.
+    /// Applies the next entry in the merged order of a multi-leader group's logs.
     fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
         let own_term = (merged.lane == self.group).then_some(merged.entry.term);
         self.publisher.set_event_recording(&mut self.machine, &core.broker, own_term);
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
-        // Lanes have independent terms, so take the maximum: the state machine requires non-decreasing terms.
+        // Each of a group's logs has its own terms. Take the maximum, as the state machine needs non-decreasing terms.
         let term = term.max(self.machine.applied().1);
         if let Content::Commands(payload) = content {
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };

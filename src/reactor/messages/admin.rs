@@ -83,7 +83,7 @@ pub struct GroupMembers {
     pub learners: Vec<NodeId>,
     /// The future voters, once they have caught up.
     pub voters_next: Vec<NodeId>,
-    /// The incarnation that counts for each member, where the configuration names one.
+    /// Each member's expected incarnation (data directory ID), if the Raft configuration records one.
     pub incarnations: BTreeMap<NodeId, Incarnation>,
     /// The progress of each member's log.
     pub replicas: Vec<MemberProgress>,

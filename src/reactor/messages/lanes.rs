@@ -1,5 +1,5 @@
-//! The messages between a lane and its group's state. They are the same whether or not both are on
-//! one core.
+//! The messages between a lane (one of a multi-leader group's Raft logs) and the group's state machine. They are the
+//! same whether or not both are on one core.
 
 use serde::Serialize;
 use sunstar_base::{AlignedBuf, Bytes, CoreId, GroupId, Index, NodeId, Term, WallTime};
@@ -26,13 +26,13 @@ pub(crate) enum FromLane<P = AlignedBuf> {
     Entries { request: u64, entries: Vec<LaneEntry<P>> },
     /// The entries for `request` were compacted away. The log begins at `first_index`.
     Compacted { request: u64, first_index: Index },
-    /// The read index of a round in this lane; `None` if no leader could be asked.
+    /// The lane's answer to read-index request `round`; `index` is `None` if no leader could be asked.
     ReadIndex { round: u64, index: Option<Index> },
     /// Asks whether the state machine includes all entries up to `upto`, so that the lane's log may skip them.
     LogSkipRequest { upto: Index },
     /// The lane's log is full, and needs a snapshot of the state to drop its applied entries.
     LogFull,
-    /// The lane has left this node.
+    /// The lane's replica was removed from this node.
     Removed,
 }
 
@@ -49,9 +49,9 @@ pub(crate) enum ToLane {
     AllowLogSkip {
         upto: Index,
     },
-    /// Asks the lane's leader to append an entry with this timestamp, which other lanes have already reached.
-    AdvanceTo(WallTime),
-    /// Clients' commands for an entry, with the group's log time.
+    /// Asks the lane's leader to append an entry with this timestamp, so as not to hold up the group's other logs.
+    AdvanceTimestamp(WallTime),
+    /// Client commands for the lane to propose, with the current time on the group's clock for entry timestamps.
     Commands(Proposal, WallTime),
     /// Whether the state machine applies too slowly for the lane to take further commands from its leader.
     Backpressure(bool),
@@ -61,13 +61,13 @@ pub(crate) enum ToLane {
     },
 }
 
-/// A lane's role and progress, as its replica reports them to the state.
+/// The Raft role and log progress that a secondary lane's replica reports to its group's state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LaneReport {
     /// The timestamp of the last entry in the lane's log, committed or not.
     pub last_timestamp: WallTime,
     pub role: LaneRole,
-    /// Whether the lane's replica here receives all of its entries.
+    /// Whether this node's replica of the lane is a healthy voter with a leader, and so receives every entry.
     pub receives_all_entries: bool,
 }
 
@@ -105,7 +105,7 @@ impl LaneEntry<Bytes> {
 }
 
 impl<P> FromLane<P> {
-    /// Converts the message's payloads with `payload`, and its waiting requests with `seen`.
+    /// Maps each entry's payload with the closure `payload`, and updates its waiting clients with the closure `seen`.
     fn map_payloads<Q>(
         self,
         payload: impl Fn(P) -> Q,
@@ -160,14 +160,14 @@ impl ToLane {
     }
 }
 
-/// Rewrites the origins of requests from the view of core `from` to that of core `to`.
+/// Updates the reply addresses of requests that move from core `from` to core `to`: `None` means the local core.
 fn translate_origins(waiting: &mut [Waiter], from: CoreId, to: CoreId) {
     for Waiter { origin, .. } in waiting {
         origin.core = Some(origin.core.unwrap_or(from)).filter(|&core| core != to);
     }
 }
 
-/// The merge status of one lane of a group.
+/// The status of one Raft log of a multi-leader group: its leader, and how far it lags behind the other logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LaneStatus {
     /// The ID of the lane.
@@ -177,9 +177,9 @@ pub struct LaneStatus {
     /// The timestamp up to which all of the lane's entries are known here, in µs since the Unix
     /// epoch.
     pub frontier_us: u64,
-    /// How far `frontier_us` lags the timestamp that other lanes wait for, in µs; 0 if none waits for this lane.
+    /// How far this log's `frontier_us` trails the group's latest appended timestamp, in µs; 0 if no entry waits.
     pub lag_us: u64,
-    /// How many of the lane's committed entries wait for other lanes.
+    /// The number of this log's committed entries that cannot be applied until the group's other logs catch up.
     pub waiting: usize,
 }
 
@@ -188,16 +188,16 @@ mod tests {
     use sunstar_base::ConnectionId;
 
     use super::*;
-    use crate::messages::requests::Origin;
+    use crate::messages::requests::ClientOrigin;
 
     #[test]
     fn request_origins_are_translated_between_cores() {
         let [here, remote, third] = [0, 1, 2].map(CoreId);
         for (core, seen) in [(None, Some(here)), (Some(remote), None), (Some(third), Some(third))] {
-            let origin = Origin { core, connection: ConnectionId(5) };
+            let origin = ClientOrigin { core, connection: ConnectionId(5) };
             let mut waiting = [Waiter { origin, request: 9 }];
             translate_origins(&mut waiting, here, remote);
-            assert_eq!(waiting[0].origin, Origin { core: seen, ..origin });
+            assert_eq!(waiting[0].origin, ClientOrigin { core: seen, ..origin });
             translate_origins(&mut waiting, remote, here);
             assert_eq!(waiting[0].origin, origin, "and back");
         }

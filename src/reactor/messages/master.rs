@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
 use sunstar_placement::{
-    BackupEntry, CatalogueChange, Command, Forecast, Layout, NodeInfo, NodeLoad, NodeState,
-    Overrides, PlanStatus, PolicyChange, Refusal, check_zone,
+    BackupEntry, CatalogueChange, Command, Layout, LoadForecast, NodeInfo, NodeLoad, NodeState,
+    PlanStatus, PolicyChange, PolicyOverrides, Refusal, check_zone,
 };
 
 use super::admin::{GroupError, GroupRefusal, refusal};
@@ -23,7 +23,7 @@ pub enum MasterRequest {
         /// The placement operation to perform.
         operation: PlacementOperation,
     },
-    /// Replace the users. Answered with an empty view once they are in force.
+    /// Replace the user table. Answered with an empty `PlacementView` once the new table is enforced.
     SetUsers(UserTable),
     /// Records the author of a manual group change. The group's leader reports the result, but may not be the node that
     /// received the request.
@@ -32,7 +32,7 @@ pub enum MasterRequest {
         group: GroupId,
         /// The administrator who requested the change.
         author: String,
-        /// Whether the group rejected the change, which cancels the earlier attribution.
+        /// Whether the group rejected the membership change, so that the earlier record of its author must be dropped.
         is_withdrawn: bool,
     },
     /// A node's recent load. Not logged; the response has only its `forecast` set.
@@ -42,7 +42,7 @@ pub enum MasterRequest {
         /// The load that the node has measured.
         load: NodeLoad,
     },
-    /// A node's status report. Not logged; the response has only its `outlook` set.
+    /// A node's status report to the shard master. Not written to the log; the response has only its `outlook` set.
     State {
         /// The reporting node.
         node: NodeId,
@@ -61,7 +61,7 @@ pub enum PlacementOperation {
         #[serde(default)]
         epoch: Option<u64>,
     },
-    /// List what the latest epochs changed.
+    /// List the most recent shard map changes.
     History {
         /// How many epochs to list.
         last: usize,
@@ -185,14 +185,14 @@ pub struct PlacementView {
     pub nodes: Vec<NodePlacement>,
     /// Group 0, which owns no slots.
     pub meta: GroupPlacement,
-    /// The groups that own slots or have left, ascending.
+    /// The groups that own slots or have given up all their slots, in ascending order.
     pub groups: Vec<GroupPlacement>,
     /// What the latest epochs changed, if that was asked for; the latest last.
-    pub history: Vec<EpochView>,
+    pub history: Vec<MapHistoryEntry>,
     /// The predicted gain of spreading the slots over more groups. Only in the response to a load report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub forecast: Option<Box<Forecast>>,
-    /// The policy, and what the cluster does next. Absent for earlier epochs, and before cluster version 5.
+    pub forecast: Option<Box<LoadForecast>>,
+    /// The placement policy and the next planned change. Absent for past shard maps, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outlook: Option<Box<PlanStatus>>,
     /// The backup catalogue, oldest first, if it was requested.
@@ -220,7 +220,7 @@ pub struct GroupPlacement {
     pub group: GroupId,
     /// The nodes that are to hold the group.
     pub members: Vec<NodeId>,
-    /// The epoch since which the map names these members.
+    /// The shard map epoch in which the group was assigned its current members.
     #[serde(default)]
     pub members_epoch: u64,
     /// The node that is to lead the group.
@@ -256,7 +256,7 @@ impl PlacementView {
 /// A group's progress in converging to the shard map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProgress {
-    /// The epoch that the group has begun.
+    /// The epoch of the shard map that the group has adopted.
     pub epoch: u64,
     /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
@@ -267,7 +267,7 @@ pub struct GroupProgress {
 }
 
 impl GroupProgress {
-    /// Whether the group has reached `epoch`, and has no slot in transit.
+    /// Whether the group has adopted the shard map of `epoch` or later, and has no slot migrating in or out.
     pub(crate) const fn has_finished_epoch(&self, epoch: u64) -> bool {
         self.epoch >= epoch && self.arriving + self.leaving == 0
     }
@@ -282,7 +282,7 @@ impl GroupProgress {
 
 /// One entry in the history of shard map changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EpochView {
+pub struct MapHistoryEntry {
     /// The number of the shard map epoch.
     pub epoch: u64,
     /// When the epoch began, in ms since 1970.
@@ -334,7 +334,7 @@ impl PlacementOperation {
         )
     }
 
-    /// Wraps the operation in `Force` if `is_forced` and the shard master would check it.
+    /// If `is_forced`, wraps an operation that moves data in `Force`, to override the shard master's admission check.
     #[must_use]
     pub fn force_if(self, is_forced: bool) -> Self {
         if is_forced && self.moves_data() { Self::Force { change: Box::new(self) } } else { self }
@@ -354,7 +354,7 @@ pub(crate) fn to_command(
         | PlacementOperation::History { .. }
         | PlacementOperation::Fits { .. }
         | PlacementOperation::Backups { change: None } => return Ok(None),
-        // `submit_request` has already unwrapped every change that can be forced.
+        // `submit_request` unwraps every valid `Force`, so one that is still wrapped here is invalid.
         PlacementOperation::Force { .. } => {
             let message = "only a change that moves slots or replicas can be forced";
             return Err(refusal(GroupError::Invalid, message));
@@ -384,7 +384,7 @@ pub(crate) fn to_command(
             let leader_zone = leader_zone.as_deref().map(checked_zone).transpose()?;
             let (balances, is_paused) = (balance, paused);
             let settings =
-                Overrides { replicas, replace_after_s, balances, is_paused, leader_zone };
+                PolicyOverrides { replicas, replace_after_s, balances, is_paused, leader_zone };
             Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
         }
         &PlacementOperation::Away { node, away } => Command::SetPolicy(PolicyChange {

@@ -18,7 +18,7 @@ pub(crate) enum MemoryBody {
     /// From core 0: ask the leaders of this core's groups for their sizes and eviction candidates.
     EvictionPoll,
     /// To core 0: the leaders' answers to an eviction poll.
-    EvictionReports(Vec<Report>),
+    EvictionReports(Vec<EvictionReport>),
     /// From core 0: the eviction quotas of the core's groups, and the node's evictable bytes that commands are using.
     EvictionQuotas(Vec<EvictionQuota>, u64),
 }
@@ -34,7 +34,7 @@ pub(crate) struct Shortfall {
 
 /// A group's data sizes in bytes, as its leader reports them for deciding eviction quotas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Report {
+pub(crate) struct EvictionReport {
     pub group: GroupId,
     /// The bytes of the group's data, excluding keys that are already being evicted.
     pub size: u64,
@@ -67,7 +67,7 @@ pub(crate) struct UsageBytes {
     pub data_bytes: u64,
     pub evictable: u64,
     /// The bytes of non-evictable data that prepared transactions are going to remove.
-    pub pending_removal: u64,
+    pub pending_removal_bytes: u64,
     /// The bytes that the state machines use, plus the memory reserved for their growth.
     pub total: u64,
     /// The bytes of the snapshots being received.
@@ -83,7 +83,7 @@ impl UsageBytes {
         Self {
             state_bytes: op(self.state_bytes, other.state_bytes),
             evictable: op(self.evictable, other.evictable),
-            pending_removal: op(self.pending_removal, other.pending_removal),
+            pending_removal_bytes: op(self.pending_removal_bytes, other.pending_removal_bytes),
             data_bytes: op(self.data_bytes, other.data_bytes),
             total: op(self.total, other.total),
             incoming_snapshots: op(self.incoming_snapshots, other.incoming_snapshots),
@@ -100,7 +100,7 @@ pub(crate) struct MemoryDemand {
     pub needed: u64,
     /// The additional bytes that the core would like to reserve ahead of use.
     pub wanted_bytes: u64,
-    /// The bytes by which a stalled entry may grow its state.
+    /// The bytes by which a committed entry that waits for memory may grow its state machine.
     pub stalled_bytes: u64,
 }
 

@@ -5,7 +5,7 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 /// A client's request that awaits the outcome of one frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiter {
-    pub origin: Origin,
+    pub origin: ClientOrigin,
     /// The client's own number for the frame.
     pub request: u64,
 }
@@ -19,7 +19,7 @@ pub(crate) struct Proposal {
 
 /// The connection that awaits an answer, and its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Origin {
+pub(crate) struct ClientOrigin {
     /// The core that holds the connection, unless it is this one.
     pub core: Option<CoreId>,
     /// The client's connection on the core that holds it.

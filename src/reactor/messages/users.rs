@@ -5,7 +5,7 @@ use sunstar_base::{NodeId, UserTable};
 /// A message about the user table between the cores of a node.
 #[derive(Clone, Debug)]
 pub enum UsersUpdate {
-    /// From core 0: the newest table.
+    /// From core 0: the newest user table.
     Table(UserTable),
     /// From core 0: whether the node reaches a majority, and the highest user table version that it has seen.
     QuorumStatus(bool, u64),

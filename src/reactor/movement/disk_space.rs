@@ -8,7 +8,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
-use super::Movement;
+use super::SlotMover;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -18,7 +18,7 @@ const FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
 /// How long a member's report of a full disk stays valid.
 const FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
 
-impl Movement {
+impl SlotMover {
     /// Periodically reports a full disk to the other voters of every local group, and reports once when space is free
     /// again.
     pub(crate) fn report_disk_full(&mut self, host: &mut Host, now: Time) {
@@ -32,7 +32,7 @@ impl Movement {
         // Secondary lanes report too: a lane's core may fill up first, which stalls the whole group.
         let has_slots = |it: &&Replica| it.is_hosted() && it.group != META;
         for replica in host.replicas.iter().filter(has_slots) {
-            replica.notify_voters(&mut host.core, replica.group.base(), &message);
+            replica.send_to_voters(&mut host.core, replica.group.base(), &message);
         }
     }
 }

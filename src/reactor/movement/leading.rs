@@ -8,7 +8,7 @@ use crate::replica::Replica;
 use crate::state::movement::MigrationState;
 use crate::state::movement::effects::MoveEffects;
 use crate::state::movement::report::progress_of;
-use crate::state::movement::view::{MoveResources, View};
+use crate::state::movement::view::{MoveInputs, MoveResources};
 
 impl Replica {
     /// Whether this replica is the leader that decides about its group's slots.
@@ -26,23 +26,24 @@ impl Replica {
             // A membership change may complete after the slot moves, and must be reported too.
             || self.slots.members_epoch() < self.membership.epoch
             || self.moves.reporter.repeats_left > 0
-            // The repeats of the last progress report may have run out before the progress changed again.
+            // Migration progress that has changed since the last report must be reported, even if no repeats are left.
             || self.moves.reporter.last_sent.is_some_and(|(reported, _)| reported != progress_of(&self.slots))
     }
 
     /// Whether the group's slot moves are halted until the reconciliation after a forced recovery ends.
-    fn is_halted(&self, in_force: ClusterVersion) -> bool {
-        self.slots.halt().is_some() || self.must_repeat_recovery(in_force)
+    fn has_halted_moves(&self, in_force: ClusterVersion) -> bool {
+        self.slots.migration_halt().is_some() || self.must_repeat_recovery(in_force)
     }
 
     /// Whether the leader needs to run a slot migration step.
-    pub(super) fn needs_step(&self, newest: u64, in_force: ClusterVersion) -> bool {
-        if !self.leads_slot_moves() || !(self.has_pending_moves(newest) || self.is_halted(in_force))
+    pub(super) fn needs_migration_step(&self, newest: u64, in_force: ClusterVersion) -> bool {
+        if !self.leads_slot_moves()
+            || !(self.has_pending_moves(newest) || self.has_halted_moves(in_force))
         {
             return self.moves.term.is_some();
         }
         self.moves.term != Some(self.raft.term())
-            || self.moves.seen_changes != self.slots.change_count()
+            || self.moves.last_change_count != self.slots.change_count()
     }
 
     /// Takes the next steps in moving the group's slots, if this replica leads, and returns their
@@ -53,12 +54,12 @@ impl Replica {
         resources: MoveResources,
         now: Time,
     ) -> MoveEffects {
-        let is_halted = self.is_halted(resources.cluster_version);
+        let is_halted = self.has_halted_moves(resources.cluster_version);
         if !self.leads_slot_moves() || !(self.has_pending_moves(map.epoch) || is_halted) {
             self.moves.reset();
             return MoveEffects::default();
         }
-        let (moves, view) = self.moves_and_view(resources);
+        let (moves, view) = self.migration_and_inputs(resources);
         moves.step(view, map, is_halted, now)
     }
 
@@ -72,20 +73,23 @@ impl Replica {
         if !self.leads_slot_moves() {
             return MoveEffects::default();
         }
-        let is_halted = self.is_halted(resources.cluster_version);
-        let (moves, view) = self.moves_and_view(resources);
+        let is_halted = self.has_halted_moves(resources.cluster_version);
+        let (moves, view) = self.migration_and_inputs(resources);
         moves.handle_message(view, message, is_halted, now)
     }
 
     /// Returns the leader's slot migration state for this term, and the read-only inputs of its decisions.
-    fn moves_and_view(&mut self, resources: MoveResources) -> (&mut MigrationState, View<'_>) {
+    fn migration_and_inputs(
+        &mut self,
+        resources: MoveResources,
+    ) -> (&mut MigrationState, MoveInputs<'_>) {
         let term = Some(self.raft.term());
         if self.moves.term != term {
             self.last_control_index = Index::ZERO;
             self.moves.begin_term(term);
         }
-        let has_pending_control = self.has_control_in_flight();
+        let has_pending_control_entry = self.has_control_in_flight();
         let Self { group, machine, slots, moves, .. } = self;
-        (moves, View { group: *group, machine, slots, has_pending_control, resources })
+        (moves, MoveInputs { group: *group, machine, slots, has_pending_control_entry, resources })
     }
 }

@@ -1,6 +1,6 @@
 //! Migrates slots between groups.
 //!
-//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn` carries that out.
+//! Owns the core's [`SlotMover`]. A leader decides in `state::movement` (`leading`), and `turn` carries that out.
 //! `paths` and `sending` route messages to other groups' leaders.
 //!
 //! # The problem
@@ -55,7 +55,7 @@ use self::paths::{LeaderPaths, MessageOrigin};
 
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
-pub(crate) struct Movement {
+pub(crate) struct SlotMover {
     /// Messages that wait for the end of the event-loop turn, oldest first: each with the group that it is for, and its
     /// origin if that is another node.
     inbox: VecDeque<(GroupId, Option<MessageOrigin>, AlignedBuf)>,
@@ -74,7 +74,7 @@ pub(crate) struct Movement {
     paths: LeaderPaths,
 }
 
-impl Movement {
+impl SlotMover {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             inbox: VecDeque::new(),

@@ -36,9 +36,9 @@ pub(crate) struct MessageOrigin {
 pub(crate) enum Route {
     /// The path over which the target leader's last message arrived, or else the direct one.
     LastKnown,
-    /// Through the node that the request came from.
+    /// Send the response through the node from which the request arrived, which may be a relay.
     Via(NodeId),
-    /// All paths at once, because the message was sent before and not answered.
+    /// Both directly and through relay nodes, because an earlier attempt got no response.
     All,
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Route {
 #[derive(Clone, Copy, Debug, Default)]
 struct LeaderPath {
     /// The leader's node, and when its last direct message arrived.
-    direct: Option<(NodeId, Time)>,
+    last_direct_message: Option<(NodeId, Time)>,
     /// The node that last relayed a message from the leader, and when.
     relay: Option<(NodeId, Time)>,
 }
@@ -57,20 +57,20 @@ pub(super) struct LeaderPaths {
     /// The paths to the groups whose leaders have sent messages to this core.
     by_group: VecMap<GroupId, LeaderPath>,
     /// Chooses the nodes that are asked to relay a message.
-    random: fastrand::Rng,
+    relay_rng: fastrand::Rng,
 }
 
 impl LeaderPaths {
     pub(super) fn new(seed: u64) -> Self {
-        Self { by_group: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
+        Self { by_group: VecMap::new(), relay_rng: fastrand::Rng::with_seed(seed) }
     }
 
     /// Records the path of a message from the leader of `origin.sender`. `passed` means that it was relayed.
     pub(super) fn record(&mut self, now: Time, origin: MessageOrigin, passed: bool) {
         let path = self.by_group.entry(origin.sender).or_default();
         if !passed {
-            *path = LeaderPath { direct: Some((origin.node, now)), relay: None };
-        } else if path.direct.is_none_or(|(_, at)| now >= at + PATH_TTL) {
+            *path = LeaderPath { last_direct_message: Some((origin.node, now)), relay: None };
+        } else if path.last_direct_message.is_none_or(|(_, at)| now >= at + PATH_TTL) {
             path.relay = Some((origin.node, now));
         }
     }
@@ -78,12 +78,12 @@ impl LeaderPaths {
     /// Returns the node, leader or relay, from which a message of `group`'s leader recently arrived.
     pub(super) fn last_hop(&self, now: Time, group: GroupId) -> Option<NodeId> {
         let path = self.by_group.get(&group)?;
-        let (node, at) = path.relay.or(path.direct)?;
+        let (node, at) = path.relay.or(path.last_direct_message)?;
         (now < at + PATH_TTL).then_some(node)
     }
 
     pub(super) fn choose_random(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
-        self.random.shuffle(&mut nodes);
+        self.relay_rng.shuffle(&mut nodes);
         nodes.truncate(count);
         nodes
     }

@@ -6,7 +6,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
-use super::Movement;
+use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
@@ -26,7 +26,7 @@ const MEMBER_RELAYS_MAX: usize = 4;
 /// The largest message sent through several relays. Larger ones are responses, and use their request's path.
 const MULTI_RELAY_BYTES_MAX: usize = 4 << 10;
 
-impl Movement {
+impl SlotMover {
     /// Takes another node's message for the leader of `group`: queues it if the group is led here,
     /// and relays it otherwise.
     pub(crate) fn receive_or_relay(
@@ -81,7 +81,7 @@ impl Movement {
                 return self.queue_message(&mut host.core, group, None, &frame);
             }
             let message = CoreMessage::SlotMigration { group, bytes: frame };
-            return host.core.core_sends.push(CoreSend { to: home_core, message });
+            return host.core.mesh_sends.push(CoreSend { to: home_core, message });
         }
         let is_up = host.core.peers.is_up(leader);
         let to = match (route, self.paths.last_hop(now, group)) {

@@ -4,13 +4,13 @@ use sunstar_base::{AlignedBuf, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
-use super::Movement;
+use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::image_cost::Cost;
+use crate::state::memory::image_cost::ImageCost;
 use crate::state::movement::effects::{LeaderMessage, MoveEffects};
 use crate::state::movement::import_budget::ImportBudget;
 use crate::state::movement::report::{ProgressReporter, REPORT_REPEATS};
@@ -25,7 +25,7 @@ const KEYS_FREED_PER_TURN: usize = 4_096;
 /// How soon to try again to free dropped slots that a snapshot still holds.
 const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
-impl Movement {
+impl SlotMover {
     /// Queues a message from another group's leader to the leader of `group`, for the end of the event-loop turn.
     pub(crate) fn queue_message(
         &mut self,
@@ -65,7 +65,7 @@ impl Movement {
         self.ready_replicas.insert(i);
     }
 
-    /// Pops the oldest message. If a long-running command has suspended its group, requeues it and returns `None`.
+    /// Pops the oldest slot migration message. If its group is running a long command, requeues it and returns `None`.
     pub(crate) fn next_message(
         &mut self,
         host: &mut Host,
@@ -97,7 +97,7 @@ impl Movement {
             if let Some(due) = host.replicas[i].moves.next_step_at.take() {
                 self.timers.remove(&(due, i));
             }
-            let resources = self.resources(host, now, i);
+            let resources = self.migration_resources(host, now, i);
             let map = host.core.migration_map().clone();
             let effects = host.replicas[i].advance_moves(&map, resources, now);
             self.perform_effects(host, now, i, None, effects);
@@ -110,7 +110,9 @@ impl Movement {
         let term = replica.raft.term();
         if replica.leads_slot_moves() && replica.moves.reported_term != term {
             self.schedule_report(host, i);
-        } else if replica.needs_step(host.core.migration_map().epoch, host.core.cluster_version()) {
+        } else if replica
+            .needs_migration_step(host.core.migration_map().epoch, host.core.cluster_version())
+        {
             self.ready_replicas.insert(i);
         }
         let machine = &host.replicas[i].machine;
@@ -130,10 +132,15 @@ impl Movement {
         }
     }
 
-    pub(crate) fn measure_exports(&mut self, host: &mut Host, now: Time, costs: &mut Vec<Cost>) {
+    pub(crate) fn measure_exports(
+        &mut self,
+        host: &mut Host,
+        now: Time,
+        costs: &mut Vec<ImageCost>,
+    ) {
         self.exporting_replicas.retain(|&i| {
             let replica = &mut host.replicas[i];
-            replica.moves.exporter.add_costs(now, &replica.machine, costs);
+            replica.moves.exporter.add_memory_costs(now, &replica.machine, costs);
             replica.moves.exporter.has_exports()
         });
     }
@@ -174,8 +181,8 @@ impl Movement {
         length: usize,
     ) -> usize {
         let is_overloaded = host.exceeds_in_flight(length);
-        // A chunk may use a newer version that was announced in the same batch. The group must upgrade first.
-        let is_outdated = host.replicas[i].machine.version() < host.core.target_version();
+        // Drop slot chunks until the group has upgraded: they may use a cluster version announced in the same peer batch.
+        let is_outdated = host.replicas[i].machine.version() < host.core.target_cluster_version();
         if (is_overloaded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
@@ -183,7 +190,7 @@ impl Movement {
             Message::DiskFull { node } => host.replicas[i].record_full_disk(node, now),
             Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full_disks.remove(&node),
             message => {
-                let resources = self.resources(host, now, i);
+                let resources = self.migration_resources(host, now, i);
                 let effects = host.replicas[i].handle_move_message(message, resources, now);
                 let bytes = effects.bytes();
                 self.perform_effects(host, now, i, origin, effects);
@@ -194,19 +201,23 @@ impl Movement {
     }
 
     /// Returns the free memory, disk space and settings for the slot moves of the replica at `i`.
-    fn resources(&self, host: &Host, now: Time, i: usize) -> MoveResources {
+    fn migration_resources(&self, host: &Host, now: Time, i: usize) -> MoveResources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full =
             persistence.is_full() || host.replicas[i].full_disks_block_quorum(Micros(0), now);
         let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
-        let mut capacity =
+        let mut import_budget =
             ImportBudget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
         for &i in &self.reserving_replicas {
-            host.replicas[i].moves.importer.reservations().for_each(|it| capacity.deduct_log(it));
+            host.replicas[i]
+                .moves
+                .importer
+                .reservations()
+                .for_each(|it| import_budget.deduct_log(it));
         }
         MoveResources {
-            capacity,
+            import_budget,
             disk_full,
             has_image_pressure: host.core.has_image_pressure(),
             chunk_bytes: config.slot_chunk_bytes.min(config.entry_bytes_max()),

@@ -57,7 +57,7 @@ pub(crate) struct Peers {
     /// The version of the user table that this core announces in each batch.
     pub users_version: u64,
     /// Whether the version in force is confirmed, rather than only read from snapshots at startup (`master/versions`).
-    pub trusts_version: bool,
+    pub is_version_confirmed: bool,
     /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
     pub leader_zone: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
@@ -122,7 +122,7 @@ impl Peers {
     }
 
     /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
-    pub(crate) fn version_max(&self) -> ClusterVersion {
+    pub(crate) fn common_version_max(&self) -> ClusterVersion {
         self.up.values().filter_map(|peer| peer.version).fold(self.versions.newest, Ord::min)
     }
 
@@ -149,9 +149,8 @@ impl Peers {
 
     /// Whether a replica with configuration `members` may count votes and acknowledgements from `node`.
     ///
-    /// For a node that is down only its former incarnation is known. Another disk's link may be
-    /// admitted before the failure detector has reached that disk, and the members may name the
-    /// former one again by then.
+    /// For a node that is down only its former incarnation is known. It may connect with a new data directory before
+    /// the failure detector notices, while the configuration again names the former one.
     pub(crate) fn trusts_incarnation(&self, members: &raft::Configuration, node: NodeId) -> bool {
         self.identity(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
@@ -171,7 +170,7 @@ impl Peers {
         self.clocks.remove(&node);
     }
 
-    /// Records a node's clocks. Returns whether its wall clock's offset is new.
+    /// Records a peer's monotonic and wall clock readings. Returns whether the offset between them is new or changed.
     pub(crate) fn record_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
         let wall_offset = clock.wall_time.0.saturating_sub(clock.clock.0);
         let reading = NodeClock { monotonic_time: clock.clock, received_at: now, wall_offset };
@@ -229,7 +228,7 @@ impl Peers {
         body: &PeerBody<'_>,
     ) -> bool {
         self.sent_map |=
-            self.is_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
+            self.is_relay_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
         self.batch_for_group(to, group).is_some_and(|outgoing| {
             outgoing.builder.push(group, term, body);
             true
@@ -292,8 +291,8 @@ pub(super) struct PartialMesh {
     /// The nodes that are not monitored, as last reported in `Effects::unwatched_nodes`.
     pub(super) unwatched_nodes: BTreeSet<NodeId>,
     /// Whether this node hosts group 0 in a cluster too large for a full mesh, and so relays announcements.
-    is_hub: bool,
-    /// Whether `unwatched_nodes` and `is_hub` must be recomputed at the end of the event-loop turn.
+    is_relay_hub: bool,
+    /// Whether `unwatched_nodes` and `is_relay_hub` must be recomputed at the end of the event-loop turn.
     is_stale: bool,
 }
 

@@ -26,8 +26,8 @@ impl Peers {
     }
 
     /// Whether this node hosts group 0 in a large cluster, and so relays announcements between unconnected nodes.
-    pub(crate) const fn is_hub(&self) -> bool {
-        self.mesh.is_hub
+    pub(crate) const fn is_relay_hub(&self) -> bool {
+        self.mesh.is_relay_hub
     }
 
     pub(crate) const fn set_full_mesh_limit(&mut self, nodes: usize) {
@@ -75,7 +75,7 @@ impl Peers {
         }
 
         let known = &mut self.mesh;
-        let becomes_hub = !std::mem::replace(&mut known.is_hub, is_hub) && is_hub;
+        let becomes_hub = !std::mem::replace(&mut known.is_relay_hub, is_hub) && is_hub;
         let before = std::mem::replace(&mut known.unwatched_nodes, nodes);
         if known.unwatched_nodes != before {
             effects.unwatched_nodes = Some(known.unwatched_nodes.clone());

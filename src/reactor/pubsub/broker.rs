@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{
-    Batch, BatchId, ChannelFilter, Kind, Notifications, Packet, PubSubReply, Request,
+    Batch, BatchId, ChannelFilter, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
 };
 
 use super::stream::{QueuedBatch, RESEND_AFTER, SendQueue};
@@ -32,14 +32,14 @@ pub(super) enum Endpoint {
 
 /// The recipient of a fan-out's combined responses.
 #[derive(Clone, Copy)]
-enum Caller {
+enum FanOutRequester {
     Ticket(u64),
     Broker(Endpoint, BatchId),
 }
 
 /// A batch of Pub/Sub requests that was fanned out, and whose responses are being collected.
 struct FanOutJob {
-    requester: Caller,
+    requester: FanOutRequester,
     answers: Vec<PubSubReply>,
     /// The number of destinations that have not acknowledged this job yet.
     pending_acks: usize,
@@ -61,11 +61,11 @@ pub(crate) struct Broker {
     /// The last ID assigned to a job or batch.
     last_id: u64,
     jobs: BTreeMap<u64, FanOutJob>,
-    /// The streams by destination; only those that have something to deliver.
+    /// The outgoing Pub/Sub queues by destination; only those that have something to deliver.
     streams: VecMap<Endpoint, SendQueue>,
     /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
     last_received: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
-    pub(super) notifications: Notifications,
+    pub(super) notifications: KeyspaceEventsConfig,
     /// The subscription filter of each core of this node. A core without a filter gets all messages.
     subscription_filters: VecMap<CoreId, ChannelFilter>,
     /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
@@ -74,7 +74,7 @@ pub(crate) struct Broker {
     /// The packets to send at the end of the event-loop turn.
     pub(super) packets: Vec<(Endpoint, Packet)>,
     /// The results of the gateway's requests, by ticket; `None` for a rejected request.
-    pub(super) outcomes: Vec<(u64, Option<Vec<PubSubReply>>)>,
+    pub(super) gateway_results: Vec<(u64, Option<Vec<PubSubReply>>)>,
 }
 
 impl Broker {
@@ -88,7 +88,7 @@ impl Broker {
     }
 
     /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
-    pub(crate) fn configure(&mut self, stored: Option<Notifications>) {
+    pub(crate) fn configure(&mut self, stored: Option<KeyspaceEventsConfig>) {
         self.notifications = self.notifications.max(stored.unwrap_or_default());
     }
 
@@ -119,11 +119,16 @@ impl Broker {
     ) {
         let core = self.core;
         let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
-        self.fan_out(now, ticket.map(Caller::Ticket), self.local_sinks(&batch).chain(peers), batch);
+        self.fan_out(
+            now,
+            ticket.map(FanOutRequester::Ticket),
+            self.local_destinations(&batch).chain(peers),
+            batch,
+        );
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
-        self.outcomes.push((ticket, None));
+        self.gateway_results.push((ticket, None));
         self.flush_at = Some(now);
     }
 
@@ -132,12 +137,17 @@ impl Broker {
         match (packet, from) {
             (Packet::Batch(id, batch), Endpoint::Peer(peer)) => {
                 if self.admit_if_new(peer, id) {
-                    let sinks = self.local_sinks(&batch);
-                    self.fan_out(now, Some(Caller::Broker(from, id)), sinks, batch);
+                    let sinks = self.local_destinations(&batch);
+                    self.fan_out(now, Some(FanOutRequester::Broker(from, id)), sinks, batch);
                 }
             }
             (Packet::Batch(id, batch), _) => {
-                self.fan_out(now, Some(Caller::Broker(from, id)), [Endpoint::Gateway], batch);
+                self.fan_out(
+                    now,
+                    Some(FanOutRequester::Broker(from, id)),
+                    [Endpoint::Gateway],
+                    batch,
+                );
             }
             (Packet::Ack(id, _), _) if id.run_id != self.run_id => {}
             (Packet::Ack(id, answers), Endpoint::Peer(peer)) => {
@@ -185,7 +195,7 @@ impl Broker {
                 self.packets.push((endpoint, Packet::Batch(id, batch)));
             }
             needs_timer |= remote.is_some() && stream.needs_timer();
-            !stream.is_done()
+            !stream.is_fully_acked()
         });
         for job in released {
             self.add_answers(job, std::iter::empty());
@@ -211,7 +221,7 @@ impl Broker {
     fn fan_out(
         &mut self,
         now: Time,
-        requester: Option<Caller>,
+        requester: Option<FanOutRequester>,
         endpoints: impl IntoIterator<Item = Endpoint>,
         batch: Batch,
     ) {
@@ -254,7 +264,7 @@ impl Broker {
         }
     }
 
-    /// Adds one stream's answers to a job, and finishes the job if that was the last stream.
+    /// Adds one destination's responses to fan-out job `number`, and completes the job once all have responded.
     fn add_answers(&mut self, number: u64, answers: impl Iterator<Item = PubSubReply>) {
         let job = self.jobs.get_mut(&number).expect("a job outlives its parcels");
         job.answers.iter_mut().zip(answers).for_each(|(sum, answer)| sum.add(answer));
@@ -264,8 +274,8 @@ impl Broker {
         }
         let FanOutJob { requester, answers, .. } = self.jobs.remove(&number).expect("found above");
         match requester {
-            Caller::Ticket(ticket) => self.outcomes.push((ticket, Some(answers))),
-            Caller::Broker(endpoint, id) => {
+            FanOutRequester::Ticket(ticket) => self.gateway_results.push((ticket, Some(answers))),
+            FanOutRequester::Broker(endpoint, id) => {
                 if let Endpoint::Peer(peer) = endpoint
                     && let Some((_, kept)) =
                         self.last_received.get_mut(&peer).filter(|it| it.0 == id)
@@ -278,7 +288,7 @@ impl Broker {
     }
 
     /// The core's own gateway, and the node's other cores that may need `batch`.
-    fn local_sinks(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
+    fn local_destinations(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
         let bits = if self.subscription_filters.is_empty() { None } else { filter_bits(batch) };
         let endpoint_for = |core| match (self.subscription_filters.get(&core), &bits) {
             _ if core == self.core => Some(Endpoint::Gateway),

@@ -6,8 +6,8 @@
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Micros, Term, Time};
-use sunstar_kv::{Event, Machine};
-use sunstar_wire::pubsub::{Batch, Kind, Notifications, Recipients, Request};
+use sunstar_kv::{Machine, PubSubEvent};
+use sunstar_wire::pubsub::{Batch, KeyspaceEventsConfig, Kind, Recipients, Request};
 
 use super::broker::Broker;
 use super::routes::ClusterNodes;
@@ -17,14 +17,14 @@ const BATCH_BYTES: usize = 64 << 10;
 
 /// Decides whether a replica publishes the keyspace events of the entries that it applies.
 #[derive(Default)]
-pub(crate) struct Publisher {
-    /// The last term that this process led.
+pub(crate) struct KeyEventPublisher {
+    /// The last Raft term in which this replica was leader since the process started.
     led_term: Option<Term>,
     /// The term of the last entry applied of the group's own log; unknown after a snapshot.
     applied_term: Option<Term>,
 }
 
-impl Publisher {
+impl KeyEventPublisher {
     pub(crate) const fn state_replaced(&mut self) {
         self.applied_term = None;
     }
@@ -47,15 +47,22 @@ impl Publisher {
         *applied_term = term.or(*applied_term);
         let classes =
             if setting.has_class(b'K') || setting.has_class(b'E') { setting.classes } else { 0 };
-        machine.record_events((led_term.is_some() && led_term == applied_term).then_some(classes));
+        machine.set_notification_classes(
+            (led_term.is_some() && led_term == applied_term).then_some(classes),
+        );
     }
 }
 
 impl Broker {
-    pub(crate) fn submit_events(&mut self, nodes: ClusterNodes<'_>, now: Time, events: &[Event]) {
+    pub(crate) fn submit_events(
+        &mut self,
+        nodes: ClusterNodes<'_>,
+        now: Time,
+        events: &[PubSubEvent],
+    ) {
         let setting = self.notifications;
-        let audience = |event: &Event| match event {
-            Event::Key { .. } if !setting.to_all_nodes => Recipients::Node,
+        let audience = |event: &PubSubEvent| match event {
+            PubSubEvent::Keyspace { .. } if !setting.to_all_nodes => Recipients::Node,
             _ => Recipients::Cluster,
         };
         let mut batch = Batch::default();
@@ -66,20 +73,20 @@ impl Broker {
                 self.submit_to(nodes, now, None, audience(event), std::mem::take(&mut batch));
             }
         }
-        if events.iter().any(|event| matches!(event, Event::Message { .. })) {
+        if events.iter().any(|event| matches!(event, PubSubEvent::Message { .. })) {
             self.track_script_batch(now);
         }
     }
 }
 
 /// Whether an event's message travels in chunks, and so needs a batch of its own.
-const fn is_long_message(event: &Event) -> bool {
-    matches!(event, Event::Message { message, .. } if message.len() > VALUE_MAX)
+const fn is_long_message(event: &PubSubEvent) -> bool {
+    matches!(event, PubSubEvent::Message { message, .. } if message.len() > VALUE_MAX)
 }
 
-fn push_event(event: &Event, setting: &Notifications, batch: &mut Batch) {
+fn push_event(event: &PubSubEvent, setting: &KeyspaceEventsConfig, batch: &mut Batch) {
     match event {
-        Event::Key { name, database, key } => {
+        PubSubEvent::Keyspace { name, database, key } => {
             let (name, key) = (name.as_bytes(), &key[..]);
             for (letter, prefix, subject, message) in
                 [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)]
@@ -91,10 +98,10 @@ fn push_event(event: &Event, setting: &Notifications, batch: &mut Batch) {
                 }
             }
         }
-        Event::Message { is_sharded, channel, message } => {
+        PubSubEvent::Message { is_sharded, channel, message } => {
             let kind = if *is_sharded { Kind::Shard } else { Kind::Channel };
             batch.push(Request::Publish(kind, channel, message));
         }
-        Event::Lost => batch.push(Request::MessagesLost(Micros(0))),
+        PubSubEvent::QueueOverflow => batch.push(Request::MessagesLost(Micros(0))),
     }
 }

@@ -23,7 +23,7 @@ impl Broker {
             ToBroker::BatchServed(id, answers) => {
                 self.receive(now, Endpoint::Gateway, Packet::Ack(id, answers));
             }
-            ToBroker::Submit(ticket, _, batch) if nodes.lack_support_for(&batch, now) => {
+            ToBroker::Submit(ticket, _, batch) if nodes.cannot_receive(&batch, now) => {
                 self.refuse(now, ticket);
             }
             ToBroker::Submit(ticket, audience, batch) => {
@@ -80,7 +80,7 @@ impl Broker {
                 }
             }
         }
-        effects.pubsub.extend(self.outcomes.drain(..).map(|(ticket, answers)| {
+        effects.pubsub.extend(self.gateway_results.drain(..).map(|(ticket, answers)| {
             answers
                 .map_or(ToGateway::Refused(ticket), |answers| ToGateway::BatchDone(ticket, answers))
         }));
@@ -107,7 +107,7 @@ impl Broker {
 }
 
 impl ClusterNodes<'_> {
-    fn lack_support_for(self, batch: &Batch, now: Time) -> bool {
+    fn cannot_receive(self, batch: &Batch, now: Time) -> bool {
         if batch.long_message().is_some() {
             return !self.peers.versions.in_force.rules().has_long_messages();
         }

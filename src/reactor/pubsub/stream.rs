@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
-use sunstar_wire::pubsub::{Batch, BatchId, Notifications, PubSubReply, Request};
+use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Request};
 
 /// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
@@ -30,7 +30,7 @@ pub(super) struct QueuedBatch {
     pub(super) id: BatchId,
     pub(super) batch: Rc<Batch>,
     pub(super) submitted_at: Time,
-    /// The job that waits for this destination's answers.
+    /// The ID of the fan-out job that combines this destination's responses with those of the other destinations.
     pub(super) fan_out_job: Option<u64>,
 }
 
@@ -55,8 +55,8 @@ struct InFlightBatch {
     number: u64,
     batch: Batch,
     /// The number of queued batches combined into this one, not counting a leading notice of dropped messages.
-    count: usize,
-    /// If the batch leaves a long message unfinished: how many of its bytes have then been sent.
+    combined_batches: usize,
+    /// If this batch ends partway through a large message: the bytes of that message sent so far, including this batch.
     partial_bytes_sent: Option<usize>,
     /// When the newest dropped Pub/Sub request was queued, if this batch reports a loss.
     newest_dropped_at: Option<Time>,
@@ -107,30 +107,32 @@ impl SendQueue {
         now: Time,
         number: u64,
         size: usize,
-        setting: Notifications,
+        setting: KeyspaceEventsConfig,
     ) -> Option<(u64, Batch)> {
-        if self.in_flight.is_some() || self.is_done() {
+        if self.in_flight.is_some() || self.is_fully_acked() {
             return None;
         }
         // Resend `notify-keyspace-events` after a loss, because a dropped request may have changed it.
         let report = |at| [Request::MessagesLost(now.since(at)), Request::Configure(setting)];
         let mut batch: Batch = self.newest_dropped_at.into_iter().flat_map(report).collect();
-        let (mut count, mut partial_bytes_sent) = (0, None);
+        let (mut combined_batches, mut partial_bytes_sent) = (0, None);
         if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
-            (count, partial_bytes_sent) =
+            (combined_batches, partial_bytes_sent) =
                 (1, queued.push_chunk(self.acked_bytes, size, &mut batch));
         } else {
-            while let Some(queued) =
-                self.queue.get(count).filter(|it| batch.size() < size && !it.has_long_message())
+            while let Some(queued) = self
+                .queue
+                .get(combined_batches)
+                .filter(|it| batch.size() < size && !it.has_long_message())
             {
                 batch.append(&queued.batch);
-                count += 1;
+                combined_batches += 1;
             }
         }
         self.in_flight = Some(InFlightBatch {
             number,
             batch: batch.clone(),
-            count,
+            combined_batches,
             partial_bytes_sent,
             newest_dropped_at: self.newest_dropped_at,
             started_at: now,
@@ -161,8 +163,8 @@ impl SendQueue {
             && answers.last().is_some_and(|it| it.match_count > 0);
         self.acked_bytes = in_flight
             .partial_bytes_sent
-            .filter(|&sent| in_flight.count > 0 && (sent > 0 || has_subscribers));
-        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.count };
+            .filter(|&sent| in_flight.combined_batches > 0 && (sent > 0 || has_subscribers));
+        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.combined_batches };
         let batches: Vec<_> = self.queue.drain(..done).collect();
         for queued in &batches {
             *self.byte_counter(queued) -= queued.memory_cost();
@@ -175,7 +177,8 @@ impl SendQueue {
         self.in_flight.as_ref().is_some_and(|it| now.since(it.started_at) >= ACK_TIMEOUT)
     }
 
-    /// Marks the destination as unresponsive and drops expired batches. Returns the jobs that stop waiting for it.
+    /// Marks the destination as unresponsive and drops expired batches. Returns the IDs of the Pub/Sub fan-out jobs
+    /// that stop waiting for it.
     pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
@@ -183,7 +186,8 @@ impl SendQueue {
         }
         while self.drop_oldest(|queued| now.since(queued.submitted_at) >= UNREACHABLE_QUEUE_TTL) {}
         self.in_flight.take_if(|in_flight| {
-            in_flight.count == 0 && now.since(in_flight.started_at) >= UNREACHABLE_QUEUE_TTL
+            in_flight.combined_batches == 0
+                && now.since(in_flight.started_at) >= UNREACHABLE_QUEUE_TTL
         });
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
@@ -210,7 +214,7 @@ impl SendQueue {
     }
 
     /// Whether the destination has acknowledged every queued batch and every notice of dropped messages.
-    pub(super) fn is_done(&self) -> bool {
+    pub(super) fn is_fully_acked(&self) -> bool {
         self.queue.is_empty() && self.newest_dropped_at.is_none()
     }
 
@@ -226,7 +230,7 @@ impl SendQueue {
         *self.byte_counter(&queued) -= queued.memory_cost();
         (self.newest_dropped_at, self.acked_bytes) = (Some(queued.submitted_at), None);
         if let Some(in_flight) = &mut self.in_flight {
-            in_flight.count = in_flight.count.saturating_sub(1);
+            in_flight.combined_batches = in_flight.combined_batches.saturating_sub(1);
         }
         true
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar_wire::pubsub::{ChannelFilter, Kind, Notifications, Packet, PubSubReply, Request};
+use sunstar_wire::pubsub::{
+    ChannelFilter, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
+};
 
 use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
 use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, UNREACHABLE_QUEUE_TTL};
@@ -77,8 +79,9 @@ impl Network {
                         self.partition.filter(|_| node.0 == 3).unwrap_or(NodeStatus::Up)
                     });
                     sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
-                    self.receiver_counts
-                        .extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].match_count));
+                    self.receiver_counts.extend(
+                        broker.gateway_results.drain(..).map(|it| it.1.unwrap()[0].match_count),
+                    );
                 }
             }
             for (from, to, packet) in sent {
@@ -205,7 +208,7 @@ fn a_flood_that_nobody_waits_for_is_bounded() {
 #[test]
 fn a_restarted_node_relearns_the_setting_and_can_publish() {
     let mut network = Network::new();
-    let setting = Notifications { set_at: 1, classes: 2, to_all_nodes: true };
+    let setting = KeyspaceEventsConfig { set_at: 1, classes: 2, to_all_nodes: true };
     network.submit(peer(3, 2), None, Request::Configure(setting));
     network.run_for(SHORT_WAIT);
     network.start(3);

@@ -20,23 +20,23 @@ const LOG_INTERVAL: Micros = Micros::from_secs(10);
 /// The timer for logging the nodes that new groups wait for; `None` once no group waits.
 #[derive(Debug)]
 pub(crate) struct FirstStart {
-    log_at: Option<Time>,
+    next_log_message_at: Option<Time>,
 }
 
 impl FirstStart {
     pub(crate) fn new(now: Time) -> Self {
-        Self { log_at: Some(now + FIRST_LOG_DELAY) }
+        Self { next_log_message_at: Some(now + FIRST_LOG_DELAY) }
     }
 
     /// Logs the nodes that this core waits for. It needs no timer, since blank replicas tick once per election timeout.
     pub(crate) fn log_awaited_nodes(&mut self, host: &Host, now: Time) {
-        if self.log_at.is_none_or(|at| now < at) {
+        if self.next_log_message_at.is_none_or(|at| now < at) {
             return;
         }
         let blank = || host.replicas.iter().filter(|replica| replica.is_blank());
         let groups = blank().count();
         let awaited: VecSet<NodeId> = blank().flat_map(|replica| replica.raft.unheard()).collect();
-        self.log_at = (groups > 0).then(|| now + LOG_INTERVAL);
+        self.next_log_message_at = (groups > 0).then(|| now + LOG_INTERVAL);
         if !awaited.is_empty() {
             let names: Vec<String> = awaited.iter().map(NodeId::to_string).collect();
             tracing::info!(

@@ -77,7 +77,7 @@ pub(super) fn log_for_blank_disk() -> RecoveredGroup {
     RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() }
 }
 
-/// Returns the data loss that a retired replica must assume if it is added again, as the log also records it.
+/// Returns what a removed replica must assume it has lost if it is added again. This matches the log's record.
 pub(crate) fn loss_after_retiring(before: Option<Doubt>) -> Option<Doubt> {
     LossRecord::for_retired_group(before.map(loss_record)).map(|record| loss_kind(record.kind))
 }

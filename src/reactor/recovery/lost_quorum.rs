@@ -26,12 +26,12 @@ use crate::replica::Replica;
 use crate::state::movement::state::slots_of;
 use crate::state::storage::persistence::StagingRole;
 
-/// The fixed time of all offline operations.
+/// A constant stand-in for the current time, used while a stopped node's replicas are recovered offline.
 const NOW: Time = Time(0);
 
 /// A summary of one replica found on a stopped node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Survivor {
+pub struct SurvivingReplica {
     /// The group that the replica belongs to.
     pub group: GroupId,
     /// The latest term that the replica has seen.
@@ -50,7 +50,7 @@ pub struct Survivor {
     pub slots: SlotSet,
 }
 
-impl Survivor {
+impl SurvivingReplica {
     /// Whether the group's slot ownership is reconciled with that of the other groups before it serves again.
     pub fn will_be_reconciled(&self) -> bool {
         self.version.rules().reconciles()
@@ -62,16 +62,16 @@ impl Survivor {
 pub struct VoterOverride {
     voters: Vec<NodeId>,
     abandoned_groups: Vec<GroupId>,
-    /// For each group: a timestamp after all entries of its lanes, and after those that name the
-    /// new voters. Lanes are merged by timestamp, and `Recovered` must come after every old entry
-    /// and before every new one.
+    /// For each group: the timestamp for its `Recovered` entry, later than all entries in its logs, including those
+    /// that name the new voters. Logs are merged by timestamp, and that entry must fall between the old and the new
+    /// ones.
     timestamps: VecMap<GroupId, WallTime>,
 }
 
 impl VoterOverride {
     /// Plans a forced recovery. `abandoned` lists the groups with no replica left anywhere, and `survivors` the
     /// replicas on all cores of this node.
-    pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
+    pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[SurvivingReplica]) -> Self {
         let mut timestamps: VecMap<GroupId, WallTime> = VecMap::new();
         for survivor in survivors {
             let stamp = timestamps.entry(survivor.group.base()).or_default();
@@ -100,7 +100,7 @@ impl OfflineCore {
     }
 
     /// Returns a summary of each replica of the core.
-    pub fn survivors(&self) -> Vec<Survivor> {
+    pub fn survivors(&self) -> Vec<SurvivingReplica> {
         self.replicas.iter().map(summarize_replica).collect()
     }
 
@@ -116,7 +116,7 @@ impl OfflineCore {
         &mut self,
         group: GroupId,
         plan: &VoterOverride,
-    ) -> Result<Survivor, ForceError> {
+    ) -> Result<SurvivingReplica, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
         replica.raft.force_configuration(&plan.voters, &mut replica.output)?;
@@ -152,10 +152,10 @@ impl OfflineCore {
     }
 }
 
-fn summarize_replica(replica: &Replica) -> Survivor {
+fn summarize_replica(replica: &Replica) -> SurvivingReplica {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
     let (version, slots) = predict_version_and_slots(replica);
-    Survivor {
+    SurvivingReplica {
         last_timestamp: raft.last_timestamp(),
         version,
         slots,

@@ -129,7 +129,7 @@ pub(crate) fn recover(
     }
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
-    core.has_joined = has_joined;
+    core.joined_existing_cluster = has_joined;
     for replica in &replicas {
         core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index);
     }
@@ -142,7 +142,7 @@ pub(crate) fn recover(
         core.persistence.log_mut().stage_reset(group, mark);
     }
     for group in retired {
-        core.persistence.log_mut().stage_retirement(group);
+        core.persistence.log_mut().stage_group_retirement(group);
     }
     for (group, record) in found {
         core.persistence.log_mut().stage_data_loss(group, record);
@@ -205,13 +205,14 @@ fn has_replica(
 /// The disk must not begin such a group again: as its only founder, or with other new disks under the other founders'
 /// IDs, it would form a second group of that name. The replica starts as retired, and a leader may add it again.
 fn has_run_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
-    // Until its members change, the group may still be waiting for its first start.
+    // A membership change proves that the group has run. Without one, it may never have started.
     let has_changed = info.members_epoch > info.born || info.members != info.founders;
     let is_first = info.born == FIRST_EPOCH;
     if has_joined {
         (is_first || has_changed) && info.incarnation_of(config.node) != Some(config.incarnation)
     } else {
-        // Only this core's directory was wiped. If the group has other founders, the empty replica queries them instead.
+        // The node did not rejoin, so only this core's directory was wiped. If the group has other initial members, the
+        // empty replica asks them whether it ran before.
         is_first && has_changed && !is_founded_with_others(config, info)
     }
 }
@@ -302,25 +303,25 @@ fn restore_replica(
     if begins_anew {
         log.entries.clear();
     }
-    let RecoveredEntries { entries, first_summarized, payload_lengths } =
+    let RecoveredEntries { entries, first_unloaded_index, payload_lengths } =
         entries_after(info.id, &meta, log)?;
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
     let run_id = raft_config.seed;
     let mut raft = start_raft(now, raft_config, stored, run_id);
-    if let Some(first_summarized) = first_summarized {
-        raft.leave_on_disk(first_summarized, &payload_lengths);
+    if let Some(first_unloaded_index) = first_unloaded_index {
+        raft.leave_on_disk(first_unloaded_index, &payload_lengths);
     }
     let mut replica = Replica::new(info.id, raft, machine);
-    replica.reset_merge(lane_positions);
+    replica.reset_lane_merger(lane_positions);
     Ok(replica)
 }
 
 /// Returns the position to reset the log to, if it ends before the snapshot or conflicts with it. That happens when the
 /// node crashed after storing a leader's snapshot but before logging the reset. No entry of that log beyond the
 /// snapshot was ever acknowledged.
-fn pending_log_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
+fn pending_log_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotPosition> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
     let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
@@ -328,7 +329,7 @@ fn pending_log_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::S
         // Without the snapshot's last entry, the log is consistent only if it starts after that entry.
         None => log.entries.first().is_some_and(|first| first.index > meta.index),
     };
-    (!fits && !marked).then_some(wal::SnapshotMark { index: meta.index, term: meta.term })
+    (!fits && !marked).then_some(wal::SnapshotPosition { index: meta.index, term: meta.term })
 }
 
 /// Returns the log's entries that follow the snapshot.

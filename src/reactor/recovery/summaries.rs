@@ -27,8 +27,8 @@ pub fn payload_budget(bytes: u64) -> PayloadBudget {
 pub(super) struct RecoveredEntries {
     pub entries: Vec<Entry>,
     /// The index of the first entry whose payload was replaced by a summary.
-    pub first_summarized: Option<Index>,
-    /// The original payload lengths of the entries from `first_summarized` on.
+    pub first_unloaded_index: Option<Index>,
+    /// The original payload lengths of the entries from `first_unloaded_index` on.
     pub payload_lengths: Vec<usize>,
 }
 
@@ -42,10 +42,10 @@ impl RecoveredEntries {
                 let (frames, true_length) = record.payload.split_last_chunk()?;
                 length = usize::from_le_bytes(*true_length);
                 record.payload = Bytes::copy_of(frames);
-                record.kind = convert::kind_number(EntryKind::Command);
-                all.first_summarized.get_or_insert(record.index);
+                record.kind = convert::entry_kind_number(EntryKind::Command);
+                all.first_unloaded_index.get_or_insert(record.index);
             }
-            all.payload_lengths.extend(all.first_summarized.map(|_| length));
+            all.payload_lengths.extend(all.first_unloaded_index.map(|_| length));
             all.entries.push(convert::record_to_entry(record)?);
         }
         Some(all)
@@ -54,7 +54,8 @@ impl RecoveredEntries {
 
 fn summarize_payload(record: &mut EntryRecord) {
     let length = record.payload.len();
-    if record.kind != convert::kind_number(EntryKind::Command) || length <= WHOLE_PAYLOAD_BYTES_MAX
+    if record.kind != convert::entry_kind_number(EntryKind::Command)
+        || length <= WHOLE_PAYLOAD_BYTES_MAX
     {
         return;
     }

@@ -61,7 +61,7 @@ impl Replica {
         true
     }
 
-    /// Completes a suspended entry that is now applied. With several lanes, the merge has already notified Raft.
+    /// Finishes an entry that was applied over several time slices. A multi-leader group has already notified Raft.
     pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
         self.maybe_record_hash(entry.index);
         self.count_removals(core);
@@ -70,7 +70,7 @@ impl Replica {
         }
     }
 
-    /// Tells Raft and the core that the entries up to `last` are applied, which take `cost` bytes.
+    /// Reports to Raft and the entry cache that the entries up to `last`, of `cost` bytes in total, are applied.
     fn report_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
         core.retention.cached_entries.record_applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
@@ -96,11 +96,11 @@ impl Replica {
     /// Replaces the replica's state. The old one is freed little by little.
     pub(crate) fn set_state(&mut self, machine: Machine, cut: Option<Cut>, core: &mut Core) {
         self.abandon_suspended(core);
-        self.reset_merge(cut);
+        self.reset_lane_merger(cut);
         self.slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
         self.moves.reset();
-        self.end_stall(core);
+        self.end_memory_stall(core);
         self.publisher.state_replaced();
         core.garbage.add_machine(std::mem::replace(&mut self.machine, machine));
     }
@@ -108,16 +108,16 @@ impl Replica {
     /// Records the state's hash if the leader wants it after the entry `index`, which was just applied.
     #[inline]
     pub(crate) fn maybe_record_hash(&mut self, index: Index) {
-        if self.divergence.hashes.is_wanted(index) {
-            self.divergence.hashes.record(index, self.machine.state_hash());
-            self.divergence.unreported_index = Some(index);
+        if self.divergence.hashes.needs_hash_at(index) {
+            self.divergence.hashes.record_own_hash(index, self.machine.state_hash());
+            self.divergence.unreported_hash_index = Some(index);
         }
     }
 
     /// Ends a quarantine and forgets old hashes, because the state is now the leader's.
     pub(crate) fn end_quarantine(&mut self) {
         self.divergence.hashes.reset();
-        self.divergence.unreported_index = None;
+        self.divergence.unreported_hash_index = None;
         if self.divergence.quarantine.take().is_some() {
             self.raft.bar(false);
             tracing::warn!(
@@ -129,7 +129,7 @@ impl Replica {
     }
 
     /// Ends the replica's wait for memory, because memory is free or the state was replaced.
-    pub(crate) fn end_stall(&mut self, core: &mut Core) {
+    pub(crate) fn end_memory_stall(&mut self, core: &mut Core) {
         let Some(stall) = self.memory.apply_gate.stall.take() else { return };
         core.memory.stalled_groups.remove(&self.group);
         if stall.is_reported {

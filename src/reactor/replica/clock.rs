@@ -20,7 +20,7 @@ impl Replica {
             let configuration = self.raft.configuration();
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
-                let ahead = logged_date_offset(raft, machine);
+                let ahead = logged_wall_clock_offset(raft, machine);
                 let ahead = if is_planted(PlantedBug::OutageSetsClock) { 0 } else { ahead };
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_clock_of(voter, now));
@@ -49,7 +49,7 @@ impl Replica {
         }
     }
 
-    /// Sends a Raft message, and this replica's clocks with it if the receiver may need them.
+    /// Sends a Raft message, with this replica's log and wall clock readings if the receiver may need them.
     pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
         // Send no heartbeat to an unexpected incarnation: it would commit entries that only the old disk acknowledged.
         if matches!(message.body, MessageBody::Heartbeat { .. })
@@ -88,11 +88,12 @@ fn carries_clock(body: &MessageBody) -> bool {
     }
 }
 
-/// Returns the latest logged offset of the calendar date from log time. The state may not have it yet, because after a
-/// restart nothing is applied until there is a leader.
-pub(crate) fn logged_date_offset(raft: &Raft, machine: &Machine) -> i64 {
+/// Returns the latest logged offset of wall-clock time from the entries' timestamps. The state may not have it yet,
+/// because after a restart nothing is applied until there is a leader.
+pub(crate) fn logged_wall_clock_offset(raft: &Raft, machine: &Machine) -> i64 {
     let log = (raft.first_index().0..=raft.last_index().0).rev();
     let log = log.filter_map(|index| raft.entry(Index(index)));
     let mut log = log.filter(|entry| entry.kind == EntryKind::Command);
-    log.find_map(|entry| Order::date_offset(&entry.payload)).unwrap_or(machine.wall_clock_offset())
+    log.find_map(|entry| Order::wall_time_offset(&entry.payload))
+        .unwrap_or(machine.wall_clock_offset())
 }

@@ -16,8 +16,8 @@ use super::Replica;
 use crate::core::Core;
 
 impl Replica {
-    /// Reports to Raft the last entry that the state includes, where that may differ from the commit index. A learner
-    /// always reports it, because it may not know yet that its group has lanes.
+    /// Reports to Raft the last entry that the state machine includes, where that may differ from the commit index. A
+    /// learner always reports it, because it may not know yet that its group has several logs.
     pub(crate) fn report_state_index(&mut self, core: &Core, now: Time) {
         let group = self.group;
         let is_merged = self.lanes.merger.is_some() || core.map.has_lanes(group);

@@ -28,10 +28,10 @@ use crate::state::movement::orders::ApplyTarget;
 const HEAVY_AFTER_TIME_SLICES: u64 = 25;
 
 impl Replica {
-    /// Whether an entry or a read may begin now.
-    pub(crate) fn may_start_work(&self, core: &Core) -> bool {
+    /// Whether an entry or a read may start: no long-running command is suspended, or ended in this event-loop turn.
+    pub(crate) fn may_apply_or_read(&self, core: &Core) -> bool {
         !self.machine.is_suspended()
-            && self.requests.suspension.finished_turn != Some(core.long_commands.current_turn)
+            && self.requests.suspension.last_finished_turn != Some(core.long_commands.current_turn)
     }
 
     /// Starts a time slice by resuming the suspended command, or by answering the reads that waited for it.
@@ -45,14 +45,13 @@ impl Replica {
         }
     }
 
-    /// Calls `answer` to answer reads before the next entry, if the last suspended work was an
-    /// entry.
+    /// Calls `answer` to serve waiting reads before the next entry, if the last long-running task was an entry.
     pub(crate) fn answer_reads_first(
         &mut self,
         core: &mut Core,
         answer: impl FnOnce(&mut Self, &mut Core),
     ) {
-        if self.may_start_work(core)
+        if self.may_apply_or_read(core)
             && std::mem::take(&mut self.requests.suspension.serves_reads_first)
         {
             answer(self, core);
@@ -80,18 +79,19 @@ impl Replica {
     fn add_replay_cost(&mut self, core: &mut Core, before: u64) {
         let work = Machine::work_done() - before;
         self.durable.replay_instructions += work;
-        core.retention.recent_instructions += work;
+        core.retention.instructions_since_check += work;
     }
 
     pub(super) fn suspend_work(&mut self, work: SuspendedWork) {
-        self.requests.suspension.work = Some(Box::new(work));
+        self.requests.suspension.suspended_task = Some(Box::new(work));
     }
 
     fn resume_suspended(&mut self, core: &mut Core, now: Time) {
-        if self.requests.suspension.notices.record_busy(now, core.long_commands.current_turn) {
+        if self.requests.suspension.busy_notices.record_busy(now, core.long_commands.current_turn) {
             core.long_commands.notices_due.push(self.group.base());
         }
-        let heavy = HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.executor.limits.slice_work);
+        let heavy =
+            HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.executor.limits.time_slice_work);
         let may_resume = |work: &mut Box<SuspendedWork>| {
             let call_work = match &**work {
                 SuspendedWork::Entry { continuation, .. } => continuation.executed_instructions(),
@@ -99,7 +99,9 @@ impl Replica {
             };
             core.long_commands.may_resume(self.group, call_work > heavy)
         };
-        let Some(work) = self.requests.suspension.work.take_if(may_resume) else { return };
+        let Some(work) = self.requests.suspension.suspended_task.take_if(may_resume) else {
+            return;
+        };
         self.requests.suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
         match *work {
             SuspendedWork::Entry { entry, waiters, continuation: rest } => {
@@ -122,7 +124,7 @@ impl Replica {
             }
         }
         if !self.machine.is_suspended() {
-            self.requests.suspension.finished_turn = Some(core.long_commands.current_turn);
+            self.requests.suspension.last_finished_turn = Some(core.long_commands.current_turn);
             core.long_commands.release_heavy_group(self.group);
             let time = self.log_time(core, now);
             self.machine.record_script_stop_time(time);
@@ -132,7 +134,7 @@ impl Replica {
     /// Detaches the clients from a suspended command. An entry keeps running, and its clients get `Unknown`. A read is
     /// abandoned, and its batch is requeued.
     pub(super) fn detach_suspended(&mut self, core: &mut Core) {
-        match self.requests.suspension.work.as_deref_mut() {
+        match self.requests.suspension.suspended_task.as_deref_mut() {
             Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
                 let waiters = std::mem::take(waiters);
                 let unanswered = waiters.get(continuation.answered_count()..).unwrap_or_default();
@@ -143,14 +145,14 @@ impl Replica {
         }
     }
 
-    /// Drops any suspended work, before the state is replaced or dropped.
+    /// Drops any suspended long-running entry or read, before the state machine is replaced or dropped.
     pub(crate) fn abandon_suspended(&mut self, core: &mut Core) {
         self.detach_suspended(core);
         self.end_suspension(core);
     }
 
     fn end_suspension(&mut self, core: &mut Core) {
-        let Some(work) = self.requests.suspension.work.take() else { return };
+        let Some(work) = self.requests.suspension.suspended_task.take() else { return };
         core.long_commands.release_heavy_group(self.group);
         match *work {
             SuspendedWork::Entry { continuation, .. } => continuation.abandon(&mut self.machine),

@@ -18,7 +18,7 @@ use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
 use crate::core::Core;
-use crate::pubsub::events::Publisher;
+use crate::pubsub::events::KeyEventPublisher;
 use crate::state::agreement::DivergenceState;
 use crate::state::catching_up::CatchUpProgress;
 use crate::state::clients::PendingRequests;
@@ -70,7 +70,7 @@ pub(crate) struct Replica {
     pub divergence: DivergenceState,
     pub lanes: LaneState,
     pub moves: MigrationState,
-    pub publisher: Publisher,
+    pub publisher: KeyEventPublisher,
     pub shard_master: MasterState,
     pub upgrade_index: UpgradeIndex,
 }
@@ -90,7 +90,7 @@ impl Replica {
             last_usage: MemoryUsage::default(),
             slots,
             moves: MigrationState::default(),
-            publisher: Publisher::default(),
+            publisher: KeyEventPublisher::default(),
             control_queue: ProposalQueue::default(),
             last_control_index: Index::ZERO,
             upgrade_index: UpgradeIndex::default(),
@@ -148,14 +148,14 @@ impl Replica {
 
     /// Whether the replica needs another event-loop turn to apply entries, since each turn applies a limited amount.
     pub(crate) fn has_more_to_apply(&self) -> bool {
-        !self.output.committed.is_empty() && (self.apply_deferred || !self.waits_to_apply())
+        !self.output.committed.is_empty() && (self.apply_deferred || !self.awaits_memory_to_apply())
             || self.machine.is_suspended()
     }
 
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
         let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let data =
-            if pressure.limits_data() { self.machine.data_size() } else { DataSize::default() };
+            if pressure.has_data_limit() { self.machine.data_size() } else { DataSize::default() };
         let evictable = data.evictable(pressure.evictable_keys());
         let pending_removal = match data.bytes - evictable {
             0 => 0,
@@ -177,10 +177,10 @@ impl Replica {
 
     /// Sends a message to the other voters' replicas of `group`: any of them may lead the group, or
     /// one of its lanes.
-    pub(crate) fn notify_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
+    pub(crate) fn send_to_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        // A hop count of 0 marks a message that is not from another group's leader, so no path is learnt from it.
+        // Send a hop count of 0, so that the receiver does not record this node as a route to another group's leader.
         let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
         for &voter in &self.raft.configuration().voters {
             core.peers.send_body(voter, group, Term(0), &body);
@@ -190,6 +190,6 @@ impl Replica {
     pub(crate) fn update_usage(&mut self, core: &mut Core) {
         let held = self.memory_usage(core);
         let before = std::mem::replace(&mut self.last_usage, held);
-        core.usage.replace(before, held);
+        core.usage.apply_change(before, held);
     }
 }

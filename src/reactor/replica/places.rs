@@ -1,4 +1,4 @@
-//! The position of a replica's state in the logs of its lanes.
+//! Tracks how far a replica's state machine has applied each of its group's Raft logs (lanes).
 
 use sunstar_base::{Bytes, GroupId, Index, Term, Time};
 use sunstar_merge::{Cut, Point};
@@ -9,13 +9,13 @@ use super::Replica;
 use crate::state::merging::{Merger, parse_added_lane, snapshot_meta_of};
 
 impl Replica {
-    /// Whether the replica's log is one of several that are merged into a state.
+    /// Whether the replica belongs to a multi-leader group, whose Raft logs are merged into one state machine.
     pub(crate) fn is_multi_lane(&self) -> bool {
         self.lanes.merger.is_some() || self.lanes.is_stateless()
     }
 
-    /// Returns the last entry of the replica's own log that the state includes; for a secondary lane, the last one that
-    /// Raft has delivered.
+    /// Returns the last entry of this replica's Raft log that the state machine has applied. For a secondary lane,
+    /// which has no state machine, returns the last entry that Raft has delivered.
     pub(crate) fn last_applied_in_log(&self) -> (Index, Term) {
         if self.lanes.is_stateless() {
             let index = self.raft.applied_index();
@@ -32,7 +32,7 @@ impl Replica {
         self.last_applied_in_log().1 == self.raft.term()
     }
 
-    /// The last entry of `lane` that this group's state includes.
+    /// Returns the last index in the Raft log `lane` that the group's state machine has applied.
     pub(crate) fn applied_in_lane(&self, lane: GroupId) -> Index {
         match &self.lanes.merger {
             Some(merger) => merger.merge.point(lane).map_or(Index::ZERO, |point| point.index),
@@ -55,8 +55,7 @@ impl Replica {
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
     }
 
-    /// The present state's position in the replica's own log and, with several lanes, in all of
-    /// them.
+    /// Returns the position for a snapshot taken now: in the replica's log and, for a multi-leader group, in all logs.
     pub(crate) fn snapshot_position(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
         let cut = self.lanes.merger.as_ref().map(|merger| merger.merge.cut());
@@ -70,7 +69,7 @@ impl Replica {
         (SnapshotMeta { index, term, timestamp, configuration }, cut)
     }
 
-    /// Whether a received state at the lane positions `cut` is older than the snapshot that the local logs continue from.
+    /// Whether a received snapshot, taken at the log positions `cut`, is older than the one the local logs start from.
     pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
         self.lanes.merger.as_ref().is_some_and(|merger| merger.is_snapshot_stale(cut))
     }
@@ -83,11 +82,11 @@ impl Replica {
         }
     }
 
-    /// Restarts the merge at a new state's lane positions, `cut`, or stops merging if that state has one lane.
-    pub(crate) fn reset_merge(&mut self, cut: Option<Cut>) {
+    /// Restarts merging the group's logs at a new snapshot's positions, `cut`; `None` means that there is only one log.
+    pub(crate) fn reset_lane_merger(&mut self, cut: Option<Cut>) {
         match (&mut self.lanes.merger, cut) {
             (Some(merger), Some(cut)) => merger.restart_from_snapshot(cut),
-            (merger, cut) => *merger = cut.map(|cut| Box::new(Merger::restored(cut))),
+            (merger, cut) => *merger = cut.map(|cut| Box::new(Merger::from_snapshot(cut))),
         }
     }
 
@@ -109,9 +108,9 @@ impl Replica {
         true
     }
 
-    /// The next lane that the map gives the group and that its log has not added yet.
-    pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
-        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_first_epoch() {
+    /// Returns the next extra Raft log that the shard map gives the group, and that no `AddLane` entry has added yet.
+    pub(crate) fn next_lane_to_add(&self, map: &ShardMap) -> Option<GroupId> {
+        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_adopted_map() {
             return None;
         }
         let merge = self.lanes.merger.as_ref().map(|merger| &merger.merge);
@@ -146,11 +145,11 @@ impl Replica {
         if upto > self.durable.index.max(self.durable.snapshot_index) {
             return false;
         }
-        let taken = self.lanes.last_merged(self.group, upto);
-        // Keep unmerged entries until a later eviction, rather than making other groups wait for this one.
+        let taken = self.lanes.last_merged_index(self.group, upto);
+        // Entries not yet merged with the group's other logs stay cached, without blocking other groups' cache eviction.
         upto = upto.min(taken.max(self.durable.snapshot_index));
         let keep_from = upto.next();
-        let stored_from = stored_from.unwrap_or(keep_from).max(self.durable.withheld_upto.next());
+        let stored_from = stored_from.unwrap_or(keep_from).max(self.durable.unsendable_upto.next());
         self.step(now, raft::Input::Evicted { keep_from, stored_from });
         true
     }

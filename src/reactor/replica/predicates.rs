@@ -41,7 +41,7 @@ impl Replica {
         self.raft.wants_snapshot(index) || heals
     }
 
-    /// Whether requests wait for the next leader, or for a transfer to fail.
+    /// Whether client requests are held back, because a leader election or a leadership transfer is in progress.
     pub(crate) fn awaits_leader(&self) -> bool {
         self.leadership.awaits_leader() || self.raft.transfer_target().is_some()
     }
@@ -55,18 +55,19 @@ impl Replica {
     }
 
     /// Whether the replica must serve nothing, because after a forced recovery another group may own its slots.
-    pub(crate) fn is_fenced(&self, core: &Core) -> bool {
-        self.slots.is_fenced() || self.must_repeat_recovery(core.peers.versions.in_force)
+    pub(crate) fn is_fenced_by_recovery(&self, core: &Core) -> bool {
+        self.slots.is_fenced_by_recovery()
+            || self.must_repeat_recovery(core.peers.versions.in_force)
     }
 
     /// Whether `Recovered` must be logged again, because the group was force-recovered under a version without slot
     /// reconciliation, and the cluster has since been upgraded.
     pub(crate) fn must_repeat_recovery(&self, in_force: ClusterVersion) -> bool {
-        self.slots.legacy_recovery().is_some() && in_force.rules().reconciles()
+        self.slots.legacy_lost_groups().is_some() && in_force.rules().reconciles()
     }
 
     /// Whether committed entries wait for memory.
-    pub(crate) const fn waits_to_apply(&self) -> bool {
+    pub(crate) const fn awaits_memory_to_apply(&self) -> bool {
         self.memory.apply_gate.stall.is_some() || self.memory.apply_gate.is_paused
     }
 

@@ -99,12 +99,12 @@ impl Replica {
         time: WallTime,
         is_applied: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
-        if !self.may_start_work(core) {
-            return self.requests.reads.has_confirmed();
+        if !self.may_apply_or_read(core) {
+            return self.requests.reads.has_confirmed_round();
         }
         let clock = self.machine.clock();
         while let Some(round) = self.requests.reads.pop_confirmed(clock, &is_applied) {
-            if self.is_fenced(core) {
+            if self.is_fenced_by_recovery(core) {
                 self.refuse_all(core, &round.waiters[round.answered_count..], Outcome::NotLeader);
             } else if !self.answer_read_round(core, time, round, None) {
                 return true;
@@ -125,7 +125,8 @@ impl Replica {
             // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
             let memory = core.config.memory_max;
             let available = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
-            let available = available.saturating_sub(core.read_copies.bytes_excluding(self.group));
+            let available =
+                available.saturating_sub(core.read_copies.other_groups_bytes(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
             self.machine.set_read_memory_limit(available, available / core.memory.node_replicas());
             let owners = core.long_commands.slot_owner_count(core.config.node, &core.map);
@@ -138,7 +139,7 @@ impl Replica {
             RoundProgress::Complete => return true,
             RoundProgress::AwaitsExpiry(due) => {
                 round.awaited_time = due;
-                self.time.expirer.is_awaited = true;
+                self.time.expirer.has_waiting_read = true;
                 self.requests.reads.put_back(round);
                 return true;
             }
@@ -153,7 +154,7 @@ impl Replica {
     /// Whether confirmed reads remain that exceeded the reply limit of the last event-loop turn.
     pub(crate) fn has_more_to_answer(&self) -> bool {
         !self.is_multi_lane()
-            && self.requests.reads.has_answerable(self.applied_index(), self.machine.clock())
+            && self.requests.reads.has_answerable_round(self.applied_index(), self.machine.clock())
     }
 
     /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
@@ -199,7 +200,7 @@ impl Replica {
             core.outbox.executor.counters.evicted += evicted;
         }
         if let Some(reserver) = self.memory.reserver.as_deref_mut().filter(|_| evicted > 0) {
-            reserver.forget_refusal();
+            reserver.clear_memory_refusal();
         }
     }
 

@@ -132,7 +132,7 @@ impl Core {
             return self.discard_received(install, replica);
         }
         let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
-        let mark = wal::SnapshotMark { index: meta.index, term: meta.term };
+        let mark = wal::SnapshotPosition { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.persistence.log_mut().trim(replica.group, meta.index);
         replica.install_snapshot(machine, lane_positions, meta.index, self);
@@ -154,7 +154,7 @@ impl Replica {
         let Some((meta, install)) = snapshot else { return };
         let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
         let healed = match lane_positions {
-            // With several lanes no replay is needed, because the entries after the snapshot are merged again.
+            // A multi-leader group needs no replay here, because it applies its logs again from the snapshot's positions.
             Some(lane_positions) => Some((machine, Some(lane_positions))),
             None if self.lanes.is_merging() => None,
             None => self.replay_onto(core, machine).map(|machine| (machine, None)),

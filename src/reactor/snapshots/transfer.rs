@@ -33,7 +33,7 @@ const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
 
 /// While a node's states and incoming snapshots together are smaller than this, no state is
 /// discarded to make room for a snapshot.
-const DISCARD_BYTES_MIN: u64 = 4 << 20;
+const STATE_DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
 const BYTES_PER_TURN: usize = CHUNK_BYTES;
@@ -59,7 +59,8 @@ impl Replica {
             return;
         }
         let position = if self.lanes.is_stateless() {
-            // A lane's snapshot is only usable once the follower's state has reached it, so send the earliest possible one.
+            // A secondary lane's snapshot is only a log position, which the follower's state machine must reach first.
+            // So send the earliest possible one.
             (self.raft.place_for(to), None)
         } else {
             self.snapshot_position(&core.map)
@@ -91,7 +92,7 @@ impl Replica {
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
         let led_term = self.is_trusted_leader().then_some(term);
-        core.snapshots.outgoing.end_other_terms(self.group, led_term);
+        core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
         if let Some(receiver) = self.download.receiver.take_if(|it| it.sender.term != term) {
             receiver.discard(&mut core.garbage);
         }
@@ -147,7 +148,7 @@ impl Replica {
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
         let received = core.usage.incoming_snapshot + core.other_cores_received_bytes();
         let exceeds_limit =
-            core.node_usage() + received > core.footprint_max().max(DISCARD_BYTES_MIN);
+            core.node_usage() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
         if exceeds_limit
             && self.machine.key_count() > 0
             && !self.is_leader()
@@ -168,7 +169,7 @@ impl Replica {
         let more = !receiver.queued_chunks.is_empty();
         if more || !receiver.has_last_chunk {
             self.send_snapshot_ack(core, sender, restored, false);
-        } else if !self.verify_and_queue(core) {
+        } else if !self.finish_received_snapshot(core) {
             self.abort_receiving(core);
             self.send_snapshot_ack(core, sender, 0, true);
         }
@@ -206,7 +207,7 @@ impl Replica {
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
-    fn verify_and_queue(&mut self, core: &mut Core) -> bool {
+    fn finish_received_snapshot(&mut self, core: &mut Core) -> bool {
         let Some(receiver) = &mut self.download.receiver else { return false };
         let TransferId { node: from, transfer, .. } = receiver.sender;
         let (group, bytes) = (self.group, receiver.restored_bytes);
@@ -218,7 +219,7 @@ impl Replica {
                 let (machine, lane_positions) = (loaded.machine, loaded.lane_positions);
                 receiver.state_bytes = machine.bytes();
                 let install = PendingInstall { from, transfer, bytes, machine, lane_positions };
-                core.snapshots.installs.push_back((group, loaded.meta, install));
+                core.snapshots.pending_installs.push_back((group, loaded.meta, install));
                 true
             }
             Ok(loaded) => {

@@ -13,21 +13,21 @@ const SMALL_LAG_ENTRIES: u64 = 64;
 /// Tracks the log entries that a restarted replica must apply to catch up. The default value has none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUpProgress {
-    /// The last entries of the replica's snapshot and of its log at the start.
+    /// The last index in the replica's snapshot, and the last in its log, when the process started.
     snapshot_index: Index,
-    logged_index: Index,
+    log_end: Index,
     /// The leader's commit index when it first sent entries or a snapshot. It stays fixed, so that
     /// load cannot keep the replica from ever reaching it.
     target_index: Index,
     /// Whether `target_index` is still unknown, because no leader has sent entries or a snapshot yet.
-    awaits_target: bool,
+    awaits_target_index: bool,
 }
 
 /// How far a core is in applying the entries that it found in its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplayProgress {
-    /// Entries that follow the snapshots in the log.
+    /// The total number of log entries to replay on top of the snapshots.
     pub entries: u64,
     /// The part of `entries` that is not applied yet.
     pub rest: u64,
@@ -37,36 +37,36 @@ pub struct ReplayProgress {
 
 impl CatchUpProgress {
     pub(crate) fn at_start(raft: &Raft) -> Self {
-        let (snapshot_index, logged_index) = (raft.applied_index(), raft.last_index());
-        Self { snapshot_index, logged_index, target_index: Index::ZERO, awaits_target: true }
+        let (snapshot_index, log_end) = (raft.applied_index(), raft.last_index());
+        Self { snapshot_index, log_end, target_index: Index::ZERO, awaits_target_index: true }
     }
 
     /// Sets the catch-up target to a leader's commit index, if this is the first one since startup.
     pub(crate) fn set_target_index(&mut self, index: Index) {
-        if std::mem::take(&mut self.awaits_target) {
+        if std::mem::take(&mut self.awaits_target_index) {
             self.target_index = index;
         }
     }
 
     /// Forgets entries that a leader has truncated, before new ones reuse their indices.
     pub(crate) fn clamp_to_log(&mut self, raft: &Raft) {
-        self.logged_index = self.logged_index.min(raft.last_index());
+        self.log_end = self.log_end.min(raft.last_index());
     }
 
     /// How many entries are still to be applied, from the replica's own log or from the leader.
-    pub(crate) fn lag(&self, raft: &Raft) -> u64 {
-        self.logged_index.max(self.target_index).0.saturating_sub(raft.applied_index().0)
+    pub(crate) fn remaining_entries(&self, raft: &Raft) -> u64 {
+        self.log_end.max(self.target_index).0.saturating_sub(raft.applied_index().0)
     }
 
     /// Whether the replica lags so far that reads should be redirected rather than wait.
     pub(crate) fn is_far_behind(&self, raft: &Raft) -> bool {
-        self.lag(raft) > SMALL_LAG_ENTRIES
+        self.remaining_entries(raft) > SMALL_LAG_ENTRIES
     }
 
-    /// Adds this replica's entries to its core's `replay`.
+    /// Adds this replica's total and remaining entries to `replay`, the core's progress in replaying logs at startup.
     pub(crate) fn add_to_replay(&self, replay: &mut ReplayProgress, raft: &Raft, leads: bool) {
-        let left = self.logged_index.0.saturating_sub(raft.applied_index().0);
-        replay.entries += self.logged_index.0.saturating_sub(self.snapshot_index.0);
+        let left = self.log_end.0.saturating_sub(raft.applied_index().0);
+        replay.entries += self.log_end.0.saturating_sub(self.snapshot_index.0);
         replay.rest += left;
         replay.blocks_commands |= leads && left > 0;
     }

@@ -26,7 +26,7 @@ thread_local! {
 /// An entry that a thread was in the middle of applying.
 pub struct CurrentEntry {
     id: EntryId,
-    position: Option<u32>,
+    command_position: Option<u32>,
     payload: Bytes,
 }
 
@@ -38,7 +38,7 @@ impl CurrentEntry {
     /// allocates.
     pub fn take() -> Option<Self> {
         let id = ENTRY.take()?;
-        Some(Self { id, position: POSITION.get(), payload: PAYLOAD.take() })
+        Some(Self { id, command_position: POSITION.get(), payload: PAYLOAD.take() })
     }
 
     /// The group of the entry.
@@ -59,7 +59,7 @@ impl CurrentEntry {
     /// The command that was being executed; `None` during the group's own work, such as expiry or moving a slot.
     pub fn command(&self) -> Option<CommandId> {
         let transaction = self.with_operation(transaction_ended_by)?;
-        Some(CommandId { entry: self.id, position: self.position?, transaction })
+        Some(CommandId { entry: self.id, position: self.command_position?, transaction })
     }
 
     /// The name and keys of the command that was being executed.
@@ -68,13 +68,13 @@ impl CurrentEntry {
     }
 
     fn with_operation<T>(&self, inspect: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
-        let mut position = self.position? as usize;
+        let mut position = self.command_position? as usize;
         for frame in frame::trusted_frames(&self.payload) {
             if frame.kind == FrameKind::Write
                 && let Ok(Request::Write(batch)) = parse_request(&frame)
             {
                 if let Some(operation) = batch.operations().nth(position) {
-                    return Some(inspect(convert::command_of(&operation)?.operation));
+                    return Some(inspect(convert::to_kv_command(&operation)?.operation));
                 }
                 position -= batch.len();
             }

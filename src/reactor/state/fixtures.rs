@@ -3,7 +3,7 @@
 use sunstar_base::{ConnectionId, NodeId, Slot};
 use sunstar_placement::{NodeInfo, ShardMap};
 
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 
 pub(crate) fn slot(number: u16) -> Slot {
     Slot::new(number).expect("a slot")
@@ -18,5 +18,5 @@ pub(crate) fn initial_map(nodes: u64, groups: u32) -> ShardMap {
 }
 
 pub(crate) fn pending_request(request: u64) -> Waiter {
-    Waiter { origin: Origin { core: None, connection: ConnectionId(1) }, request }
+    Waiter { origin: ClientOrigin { core: None, connection: ConnectionId(1) }, request }
 }

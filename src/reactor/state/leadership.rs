@@ -27,7 +27,7 @@ pub(crate) struct Leadership {
     /// or away from a full disk.
     next_attempt_at: Time,
     /// The voters that this leader has asked to take over because its disk or memory is full.
-    asked_voters: Vec<NodeId>,
+    tried_successors: Vec<NodeId>,
     /// The members that have said that they are unfit to lead, and whether this one is.
     pub broken_links: BrokenLinks,
 }
@@ -37,7 +37,7 @@ impl Leadership {
     pub(crate) fn update_from_raft(&mut self, now: Time, leads: bool, raft: &Raft) {
         if !leads {
             self.leads_since = None;
-            self.asked_voters.clear();
+            self.tried_successors.clear();
         } else if self.leads_since.is_none() {
             self.leads_since = Some(now);
             self.transfer_attempts = 0;
@@ -58,7 +58,7 @@ impl Leadership {
     }
 
     /// Ends the wait for a new leader if it has timed out. Returns whether it did.
-    pub(crate) fn expire_wait(&mut self, now: Time) -> bool {
+    pub(crate) fn expire_leader_wait(&mut self, now: Time) -> bool {
         self.leader_wait_until.take_if(|until| *until <= now).is_some()
     }
 
@@ -73,22 +73,22 @@ impl Leadership {
 
     /// Whether `node` was already asked to take over leadership because the disk or memory here is full.
     pub(crate) fn has_asked_to_lead(&self, node: NodeId) -> bool {
-        self.asked_voters.contains(&node)
+        self.tried_successors.contains(&node)
     }
 
     /// Records that `node` was asked to take over leadership because the disk or memory here is full.
     pub(crate) fn mark_asked_to_lead(&mut self, node: NodeId) {
-        self.asked_voters.push(node);
+        self.tried_successors.push(node);
     }
 
     /// Records that no voter accepted the leadership transfer. All voters are asked again after a backoff.
     pub(crate) fn restart_after_pause(&mut self, now: Time, pause: Micros) {
-        self.asked_voters.clear();
-        self.record_attempt(now, pause);
+        self.tried_successors.clear();
+        self.record_transfer_attempt(now, pause);
     }
 
     /// Records an attempt to hand over, and sets the pause before the next, which doubles each time.
-    pub(crate) fn record_attempt(&mut self, now: Time, pause: Micros) {
+    pub(crate) fn record_transfer_attempt(&mut self, now: Time, pause: Micros) {
         self.next_attempt_at =
             now + Micros(pause.0 << self.transfer_attempts.min(PAUSE_DOUBLINGS_MAX));
         self.transfer_attempts += 1;

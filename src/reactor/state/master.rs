@@ -3,7 +3,7 @@
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Command, Layout, LostSlots, META, Master, Overrides, Refusal};
+use sunstar_placement::{Command, Layout, LostSlots, META, Master, PolicyOverrides, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -15,12 +15,12 @@ pub(crate) struct MasterState {
     /// The shard master as of `machine.applied()`. The state machine stores an encoded copy as its metadata.
     pub master: Option<Box<Master>>,
     /// The results of the requests to the shard master that were applied in this event-loop turn.
-    pub decisions: Vec<MasterDecision>,
+    pub applied_results: Vec<MasterDecision>,
     /// Whether bootstrap requested concentrating the slots in few groups, and no entry has tried that yet. Not
     /// replicated state: only leaders act on it, and snapshots omit it.
-    pub should_pack: bool,
-    /// The policy requested at bootstrap, until an entry sets one. Like `should_pack`, it is not replicated state.
-    pub initial_policy: Option<Overrides>,
+    pub should_concentrate_slots: bool,
+    /// The policy requested at bootstrap, until an entry sets one. Like `should_concentrate_slots`, it is not replicated state.
+    pub initial_policy: Option<PolicyOverrides>,
 }
 
 impl MasterState {
@@ -31,14 +31,13 @@ impl MasterState {
         state
     }
 
-    /// Reads the shard master anew, after `machine` has replaced the replica's state. Unanswered
-    /// decisions remain.
+    /// Reloads the shard master from the newly installed state `machine`. Results not yet sent to callers are kept.
     pub(crate) fn reload(&mut self, machine: &Machine) {
-        (self.should_pack, self.initial_policy) = (false, None);
-        self.master = master_of(machine).expect("an annex is read where it is taken in");
+        (self.should_concentrate_slots, self.initial_policy) = (false, None);
+        self.master = decode_shard_master(machine).expect("an annex is read where it is taken in");
     }
 
-    /// Returns the newest epoch, once the shard master is bootstrapped.
+    /// Returns the newest shard map's epoch; `None` until the shard master is bootstrapped.
     pub(crate) fn epoch(&self) -> Option<u64> {
         self.master.as_ref().map(|master| master.latest().epoch)
     }
@@ -63,8 +62,8 @@ impl MasterState {
         }
         match decode_map(map) {
             Ok(mut map) => {
-                self.should_pack = std::mem::take(&mut map.layout) == Layout::New;
-                self.initial_policy = balances.map(Overrides::for_new_cluster);
+                self.should_concentrate_slots = std::mem::take(&mut map.layout) == Layout::New;
+                self.initial_policy = balances.map(PolicyOverrides::for_new_cluster);
                 self.master = Some(Box::new(Master::new(map)));
                 self.store_in_machine(machine);
             }
@@ -81,7 +80,8 @@ impl MasterState {
         let result = if command.is_empty() {
             Ok(None)
         } else {
-            // Older programs ignore a command's placement amendment, so under their version it must be ignored here too.
+            // Older releases read only the base command, without placement amendments. Do the same in their cluster
+            // version.
             let amends = machine.rules().amends_placements();
             match decode_command(command).map(|it| if amends { it } else { it.base().clone() }) {
                 Ok(command) if exceeds_node_limit(master, &command, machine.version()) => {
@@ -100,7 +100,7 @@ impl MasterState {
                     master.change_catalogue(&change, at, machine.version()).map(Some)
                 }
                 Ok(command) => {
-                    self.should_pack &= !matches!(command.base(), Command::Arrange(_));
+                    self.should_concentrate_slots &= !matches!(command.base(), Command::Arrange(_));
                     self.initial_policy
                         .take_if(|_| matches!(command.base(), Command::SetPolicy(_)));
                     master.apply_with_author(&command, at, author.as_deref()).map(Some)
@@ -118,15 +118,14 @@ impl MasterState {
         self.master.as_ref().is_some_and(|master| master.pending_recovery().is_some())
     }
 
-    /// Applies a recovery by force, after which the log of group 0 may have lost entries.
-    pub(crate) fn recover(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
+    /// Records that the shard master's group was force-recovered from a lost quorum, and so may have lost entries.
+    pub(crate) fn apply_forced_recovery(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
         let Some(master) = self.master.as_mut() else { return };
         master.begin_recovery(abandoned);
         self.store_in_machine(machine);
     }
 
-    /// Applies the outcome of a reconciliation, which the shard master may refuse: see
-    /// `Master::reconcile`.
+    /// Applies the slot owners decided after a forced recovery. The shard master may refuse: see `Master::reconcile`.
     pub(crate) fn reconcile(
         &mut self,
         machine: &mut Machine,
@@ -145,7 +144,7 @@ impl MasterState {
         if result.as_ref().is_ok_and(Option::is_some) {
             self.store_in_machine(machine);
         }
-        self.decisions.push(MasterDecision { term, index, result });
+        self.applied_results.push(MasterDecision { term, index, result });
     }
 
     fn store_in_machine(&self, machine: &mut Machine) {
@@ -175,7 +174,7 @@ pub(crate) struct MasterDecision {
 ///
 /// # Errors
 /// If this program cannot decode the stored bytes.
-pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
+pub(crate) fn decode_shard_master(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
     let metadata = machine.host_metadata();
     if machine.group() != META || metadata.is_empty() {
         return Ok(None);

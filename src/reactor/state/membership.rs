@@ -2,28 +2,28 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-/// Whether one replica belongs here, and where the map places its group.
+/// Tracks whether a replica should stay on this node, and where the shard map places its group.
 #[derive(Default)]
 pub(crate) struct Membership {
     /// Whether the replica is on this core, or about to leave it.
     pub presence: Presence,
-    /// The inputs from which `presence` was last decided.
-    pub last_inputs: Option<PresenceInputs>,
+    /// The facts last used to decide whether the replica stays on this node. A change triggers a new decision.
+    pub last_presence_inputs: Option<PresenceInputs>,
     /// The replica's last announcement of its group: the configuration's index, the leader's term, and the term of the
     /// last committed entry.
     pub last_announced: (Index, Term, Term),
     /// When all nodes were last queried for the group's members and leader.
-    pub queried_at: Time,
+    pub location_queried_at: Time,
     /// Since when the replica has been looking for a leader.
     pub leaderless_since: Option<Time>,
-    /// The epoch since which the map names the group's present members.
+    /// The shard map epoch in which the group was assigned its current members.
     pub epoch: u64,
     /// The members that the map names, ascending; empty if it no longer lists the group.
     pub map_members: Vec<NodeId>,
 }
 
 impl Membership {
-    /// Whether the replica is here and not about to leave.
+    /// Whether this node hosts the replica, and is not about to remove it.
     pub(crate) fn is_staying(&self) -> bool {
         self.presence == Presence::Hosted
     }
@@ -51,6 +51,6 @@ pub(crate) struct PresenceInputs {
     /// The index of the configuration in force, which is committed.
     pub configuration_index: Index,
     pub is_leader: bool,
-    /// The revision of the directory, which follows the shard map.
+    /// The change counter of the core's directory of group members and leaders, which also tracks the shard map.
     pub directory_revision: u64,
 }

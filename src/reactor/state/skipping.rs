@@ -24,7 +24,7 @@ pub struct CommandId {
     pub(crate) transaction: Option<u64>,
 }
 
-/// Identifies an entry by its index in the state machine, which with several lanes is the merged index.
+/// Identifies an entry by its index in apply order, which in a multi-leader group spans all of the group's logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryId {
     pub group: GroupId,
@@ -41,7 +41,7 @@ pub struct NotACommandId(String);
 #[derive(Default)]
 pub(crate) struct SkippedCommands {
     commands: Vec<CommandId>,
-    /// The skipped commands that no local snapshot is known to cover yet. `storage::skipped` removes them.
+    /// The commands from `--skip-commands` not yet known to be covered by a local snapshot (see `storage::skipped`).
     pub awaiting_snapshot: Vec<CommandId>,
 }
 
@@ -61,8 +61,8 @@ impl SkippedCommands {
 }
 
 impl CommandId {
-    /// The command's ID without the nonce. Skipping by this ID lets nodes finish the transaction
-    /// that the command was a step of.
+    /// Returns this ID without its transaction nonce. Skipping by that ID skips only the command, so nodes can still
+    /// finish its transaction.
     #[must_use]
     pub const fn without_transaction(self) -> Self {
         Self { transaction: None, ..self }

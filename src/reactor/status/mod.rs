@@ -53,7 +53,7 @@ pub struct CoreStatus {
     pub log_bytes: u64,
     /// How often the log was blocked waiting for a new segment file while the disk was not full.
     pub log_segment_waits: u64,
-    /// The total length of the waits for a segment, in ms.
+    /// The total time that log writes have waited for a new segment file, in ms.
     pub log_segment_wait_ms: u64,
     /// The longest wait for a segment, in ms.
     pub log_segment_wait_max_ms: u64,
@@ -115,11 +115,9 @@ pub struct GroupStatus {
     pub snapshot_index: Index,
     /// Entries in the log that are not applied; with several lanes, in any of their logs.
     pub unapplied: u64,
-    /// After a start: the entries left to apply, of the replica's own log and of what its leader
-    /// had committed then.
+    /// The entries still to apply after a restart: those in the local log, or committed by the leader by then.
     pub catching_up: u64,
-    /// For a group with several lanes: how long committed entries have lately waited for other
-    /// lanes, in µs.
+    /// For a multi-leader group: the recent mean time, in µs, that committed entries waited for its other logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_wait_us: Option<u64>,
     /// For a group with several lanes: the status of each, as far as is known here.
@@ -143,8 +141,7 @@ pub struct GroupStatus {
     pub kept_bytes: u64,
     /// The group was recovered by force, and serves nothing until all groups are reconciled.
     pub recovering: bool,
-    /// The replica's state is not that of the majority: it serves nothing, and waits for the
-    /// leader's state.
+    /// Whether the replica's state has diverged from the majority's. It serves nothing until the leader repairs it.
     pub quarantined: bool,
     /// Whether the replica applies and serves nothing, because the node has no memory for its next entry.
     pub stalled: bool,
@@ -156,7 +153,7 @@ pub struct GroupStatus {
     pub agreed_index: Index,
     /// The last mismatch found between the members' state hashes.
     pub difference: Option<HashMismatchStatus>,
-    /// The epoch of the shard map that the group has begun.
+    /// The epoch of the shard map that the group has adopted.
     pub epoch: u64,
     /// The cluster version under which the group applies its entries.
     pub version: u8,
@@ -171,9 +168,9 @@ pub struct GroupStatus {
 /// A core's memory usage in bytes, for tests that check that no node exceeds its memory.
 ///
 /// Over all cores of a node, states and reservations stay within `--memory`. The exceptions are results stored in
-/// sessions, imports of frozen slots, and entries without a reservation, which may grow the states to `overcommit_max`.
+/// sessions, imports of frozen slots, and entries without a reservation, which may grow the states to `overcommit_bytes_max`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MemoryView {
+pub struct CoreMemoryStats {
     /// The bytes of keys, values and sessions.
     pub state_bytes: u64,
     /// Bytes reserved beyond `state_bytes`.
@@ -183,7 +180,7 @@ pub struct MemoryView {
     /// The bytes of the snapshots being received.
     pub incoming_snapshot_bytes: u64,
     /// The total bytes that the node's state machines may reach by applying entries without a memory reservation.
-    pub overcommit_max: u64,
+    pub overcommit_bytes_max: u64,
 }
 
 /// One group's replica, for tests that compare replicas after every event-loop turn.
@@ -208,8 +205,8 @@ pub struct ReplicaView {
     /// The last entry in the log.
     pub last_index: Index,
     /// Entries in the log that are not applied; with several lanes, in any of their logs.
-    pub unapplied: u64,
-    /// The epoch of the shard map that the group has begun.
+    pub unapplied_entries: u64,
+    /// The epoch of the shard map that the group has adopted.
     pub epoch: u64,
     /// The number of slots that are migrating into the group and are not served by it yet.
     pub arriving_slots: usize,

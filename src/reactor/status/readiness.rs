@@ -27,7 +27,7 @@ pub fn needed_replicas<'a>(
     let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
         2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
     });
-    // If no slot-owning group is reachable, keep all replicas: on a spare node only idle ones reveal a partition.
+    // If no group with slots is reachable, count all replicas: on a spare node, only slotless ones reveal a partition.
     if !reaches_keys {
         return replicas;
     }

@@ -20,7 +20,8 @@ impl Replica {
             },
             state_bytes: self.last_usage.state,
             kept_bytes: match evictable {
-                // Skip separating data from working memory, because that costs time for each moving slot.
+                // Without eviction, report the whole state size: computing the data's part costs time for each
+                // migrating slot.
                 Evictable::None => self.last_usage.state,
                 _ => self.machine.data_size().unevictable(evictable),
             },
@@ -33,15 +34,15 @@ impl Replica {
             last_index: self.raft.last_index(),
             snapshot_index: self.durable.snapshot_index,
             unapplied: self.unapplied_count(),
-            catching_up: self.catching_up.lag(&self.raft),
-            merge_wait_us: self.lanes.wait_us(),
-            lanes: self.lanes.statuses(),
+            catching_up: self.catching_up.remaining_entries(&self.raft),
+            merge_wait_us: self.lanes.mean_merge_wait_us(),
+            lanes: self.lanes.lane_statuses(),
             slots: self.machine.served_slot_count(),
             keys: self.machine.key_count(),
             expiring_keys: self.machine.expiring_key_count(),
             expiring_in_ms: self.machine.average_ttl().unwrap_or(0),
             sessions: self.machine.session_count() as u64,
-            recovering: self.slots.is_fenced() || self.shard_master.is_recovered(),
+            recovering: self.slots.is_fenced_by_recovery() || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
             stalled: self.is_memory_stalled(),
             heal_attempts: self.divergence.repair_backoff.attempts(),
@@ -67,7 +68,7 @@ impl Replica {
             commit_index: self.raft.commit_index(),
             applied_index: self.applied_index(),
             last_index: self.raft.last_index(),
-            unapplied: self.unapplied_count(),
+            unapplied_entries: self.unapplied_count(),
             epoch: self.slots.epoch(),
             members_epoch: self.slots.members_epoch(),
             arriving_slots: self.slots.arriving_slots().len(),

@@ -63,7 +63,7 @@ pub(crate) struct UsageTracker {
     /// The largest keys found so far, untruncated. Each measurement continues the search.
     largest_keys: Vec<KeyUsage>,
     /// The sizes of each group's non-empty slots when last measured, for use while a long command suspends its state.
-    sizes: VecMap<GroupId, Vec<(Slot, u64)>>,
+    cached_slot_sizes: VecMap<GroupId, Vec<(Slot, u64)>>,
     /// The groups that a long command kept from being measured. Includes followers, which may lead by the next report.
     unmeasured_groups: Vec<GroupId>,
 }
@@ -75,7 +75,7 @@ impl UsageTracker {
         let (writes, reads) = (take(&mut answers.write_hotspots), take(&mut answers.read_hotspots));
         let host = &*host;
         let mut groups = Vec::new();
-        let mut before = take(&mut self.sizes);
+        let mut before = take(&mut self.cached_slot_sizes);
         self.unmeasured_groups.clear();
         for replica in host.replicas.iter().filter(|it| it.is_hosted() && it.group.lane() == 0) {
             let sizes = if replica.machine.is_suspended() {
@@ -84,7 +84,7 @@ impl UsageTracker {
             } else {
                 replica.is_leader().then(|| slot_sizes(&replica.machine))
             };
-            self.sizes.extend(sizes.map(|it| (replica.group, it)));
+            self.cached_slot_sizes.extend(sizes.map(|it| (replica.group, it)));
         }
         let mut used = VecMap::<GroupId, Vec<SlotUsage>>::new();
         let mut follower_reads = Vec::new();
@@ -98,7 +98,7 @@ impl UsageTracker {
             }
         }
         let mut largest = Vec::new();
-        for (&group, sizes) in &self.sizes {
+        for (&group, sizes) in &self.cached_slot_sizes {
             if host.index_of(group).is_some_and(|i| host.replicas[i].is_leader()) {
                 largest.extend_from_slice(sizes);
                 groups.push((group, merge_usage(sizes, used.remove(&group).unwrap_or_default())));
@@ -127,7 +127,7 @@ impl UsageTracker {
 
     /// Measures the groups that were suspended at the last measurement, once they are between two long commands. A busy
     /// group is suspended at nearly every regular measurement.
-    pub(crate) fn measure_skipped(&mut self, host: &Host) {
+    pub(crate) fn measure_missed_groups(&mut self, host: &Host) {
         if self.unmeasured_groups.is_empty() {
             return;
         }
@@ -136,7 +136,7 @@ impl UsageTracker {
         for group in self.unmeasured_groups.extract_if(.., is_free).collect::<Vec<_>>() {
             let Some(sizes) = machine(group).map(slot_sizes) else { continue };
             self.find_large_keys(host, sizes.clone());
-            self.sizes.insert(group, sizes);
+            self.cached_slot_sizes.insert(group, sizes);
         }
     }
 
@@ -187,7 +187,7 @@ fn merge_usage(sizes: &[(Slot, u64)], used: Vec<SlotUsage>) -> Vec<SlotUsage> {
     slots
 }
 
-/// The state that has `slot`, if the slot's group is led here.
+/// Returns the state machine of the group that owns `slot`, if this core leads that group.
 fn leader_machine(host: &Host, slot: Slot) -> Option<&Machine> {
     let replica = &host.replicas[host.index_of(host.core.map.group_of(slot))?];
     replica.is_leader().then_some(&replica.machine)

@@ -11,22 +11,22 @@ use crate::state::storage::persistence::DeferredAction;
 pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
     for release in ready {
         match release {
-            DeferredAction::Appended(group, term, index) => {
+            DeferredAction::ReportDurable(group, term, index) => {
                 let Some(i) = host.index_of(group) else { continue };
                 host.replicas[i].report_durable(now, term, index);
                 host.touch_if_needed(i);
             }
-            DeferredAction::Message(group, message) if message.to == host.core.config.node => {
+            DeferredAction::SendMessage(group, message) if message.to == host.core.config.node => {
                 let Some(i) = host.index_of(group) else { continue };
                 host.step_raft(now, i, raft::Input::Message(message));
             }
             // Drop the vote or acknowledgement if the replica has been retired meanwhile.
-            DeferredAction::Message(group, message) => {
+            DeferredAction::SendMessage(group, message) => {
                 if let Some(i) = host.index_of(group) {
                     host.replicas[i].send(&mut host.core, now, &message);
                 }
             }
-            // The log records that the group has left, so its snapshots may go too.
+            // The replica's removal from this node is now durable in the log, so its snapshots can be deleted.
             DeferredAction::Retired(group) => host.core.snapshots.remove(&[group]),
         }
     }

@@ -36,10 +36,10 @@ fn first_needed_index(host: &Host, (group, node): (GroupId, NodeId), next: Index
 
 /// Whether sending a follower a snapshot is cheaper than sending it the entries starting at `from`.
 pub(super) fn is_snapshot_cheaper(host: &Host, group: GroupId, from: Index) -> bool {
-    // A secondary lane's snapshot is small, but the follower would then need the group's whole state.
+    // Never prefer a snapshot for a group's extra Raft log: it is small, but the follower then needs the whole state.
     let Some(i) = host.index_of(group).filter(|_| group.lane() == 0) else { return false };
     let (replica, log) = (&host.replicas[i], host.core.persistence.log());
-    // With several lanes, the state machine may not include the wanted entries yet, so a snapshot would not help.
+    // A multi-leader group may not have applied the wanted entries yet, in which case a snapshot would not help.
     let covered = replica.applied_in_lane(group);
     if covered <= from {
         return false;

@@ -19,24 +19,24 @@ const READ_AHEAD_DIVISOR: u64 = 8;
 const READS_AHEAD: usize = 4;
 
 /// Starts the next read of payloads left on disk, unless one is in flight or every group's read-ahead is full.
-pub(super) fn begin_loading(host: &mut Host) -> Option<ReadSpan> {
+pub(super) fn start_payload_read(host: &mut Host) -> Option<ReadSpan> {
     let Host { core, replicas, .. } = host;
     let retention = &mut core.retention;
-    if retention.unloaded_replicas.is_empty() || retention.is_loading {
+    if retention.unloaded_replicas.is_empty() || retention.is_reading_payloads {
         return None;
     }
     retention.unloaded_replicas.retain(|&i| replicas[i].raft.unloaded().is_some());
     let wanted =
         core.retention.unloaded_replicas.iter().filter_map(|&i| replicas[i].next_to_load(core));
     let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
-    let span = core.persistence.log_mut().begin_shared_read(&wanted, bytes_max)?;
-    core.retention.is_loading = true;
+    let span = core.persistence.log_mut().begin_multi_group_read(&wanted, bytes_max)?;
+    core.retention.is_reading_payloads = true;
     Some(span)
 }
 
 /// Passes the entries that were read back from disk to their groups' Raft instances.
-pub(super) fn deliver_loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
-    host.core.retention.is_loading = false;
+pub(super) fn deliver_loaded_entries(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
+    host.core.retention.is_reading_payloads = false;
     let mut by_group = VecMap::<GroupId, Vec<_>>::new();
     for (group, record) in records {
         by_group.entry(group).or_default().extend(convert::record_to_entry(record));
@@ -52,9 +52,10 @@ impl Replica {
     /// Returns the next entry to load from disk, if it is committed and within the read-ahead limit.
     pub(super) fn next_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
-        // Read ahead of the merge's position, since unmerged entries stay in memory. A quarantined replica merges
-        // nothing and needs its log to advance for repair, so it uses Raft's applied index.
-        let merged = || self.lanes.last_merged(self.group, applied);
+        // Count the read-ahead from the last entry merged with the group's other logs, since later ones stay in memory.
+        // A quarantined replica merges nothing and needs its log to advance for repair, so it uses Raft's applied
+        // index.
+        let merged = || self.lanes.last_merged_index(self.group, applied);
         let taken = if self.is_quarantined() { applied } else { merged() };
         let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
         (has_room && next <= self.raft.commit_index()).then_some((self.group, next))

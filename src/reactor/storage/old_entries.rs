@@ -16,7 +16,7 @@ use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
 
 use super::lagging_followers::is_snapshot_cheaper;
-use super::loading::{begin_loading, deliver_loaded};
+use super::loading::{deliver_loaded_entries, start_payload_read};
 use super::rewriting::handle_rewrite_read;
 use crate::convert;
 use crate::effects::Effects;
@@ -35,12 +35,12 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
     if host.core.retention.load_error.is_some() {
         effects.log_unreadable = host.core.retention.load_error.take();
     }
-    if let Some(span) = begin_loading(host) {
-        let read = host.core.retention.old_entries.begin(ReadPurpose::UnloadedPayloads, span);
+    if let Some(span) = start_payload_read(host) {
+        let read = host.core.retention.log_reads.start_read(ReadPurpose::UnloadedPayloads, span);
         effects.log_reads.push(read);
     }
-    while host.core.retention.old_entries.in_flight.len() < READS_IN_FLIGHT_MAX
-        && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
+    while host.core.retention.log_reads.in_flight.len() < READS_IN_FLIGHT_MAX
+        && let Some(wanted) = host.core.retention.log_reads.waiting.pop_front()
     {
         let span = match wanted {
             ReadPurpose::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => {
@@ -50,17 +50,17 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
                 host.core.persistence.log_mut().begin_read(group, from, READ_BYTES_MAX)
             }
             ReadPurpose::SegmentRewrite(from) => {
-                host.core.persistence.log_mut().begin_rewrite(from, READ_BYTES_MAX)
+                host.core.persistence.log_mut().begin_rewrite_read(from, READ_BYTES_MAX)
             }
             ReadPurpose::UnloadedPayloads => unreachable!("loading begins its own reads"),
         };
         match (span, wanted) {
             (Some(span), _) => {
-                effects.log_reads.push(host.core.retention.old_entries.begin(wanted, span));
+                effects.log_reads.push(host.core.retention.log_reads.start_read(wanted, span));
             }
             // The entry is being rewritten to the head of the log, so retry the read after that write completes.
-            (None, _) if is_unloaded(host, wanted) => {
-                return host.core.retention.old_entries.enqueue(wanted);
+            (None, _) if reads_unloaded_entries(host, wanted) => {
+                return host.core.retention.log_reads.enqueue(wanted);
             }
             (None, ReadPurpose::Entries { group, from, to }) => {
                 deliver_entries(host, now, group, to, from, Vec::new());
@@ -71,7 +71,7 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
 }
 
 /// Whether a log read is for entries that are neither in memory nor applied, so that no snapshot can replace them.
-fn is_unloaded(host: &Host, wanted: ReadPurpose) -> bool {
+fn reads_unloaded_entries(host: &Host, wanted: ReadPurpose) -> bool {
     let ReadPurpose::Entries { group, from, .. } = wanted else {
         return matches!(wanted, ReadPurpose::UnloadedPayloads);
     };
@@ -81,14 +81,14 @@ fn is_unloaded(host: &Host, wanted: ReadPurpose) -> bool {
 
 /// Passes the entries of a finished log read to its requester.
 pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
-    let (wanted, span) = host.core.retention.old_entries.end(read);
+    let (wanted, span) = host.core.retention.log_reads.finish_read(read);
     host.core.persistence.log_mut().end_read(&span);
     let found = span.decode(bytes);
     match wanted {
-        _ if found.is_err() && is_unloaded(host, wanted) => {
+        _ if found.is_err() && reads_unloaded_entries(host, wanted) => {
             host.core.retention.load_error = found.err();
         }
-        ReadPurpose::UnloadedPayloads => deliver_loaded(host, found.unwrap_or_default()),
+        ReadPurpose::UnloadedPayloads => deliver_loaded_entries(host, found.unwrap_or_default()),
         ReadPurpose::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&span, found))),
         ReadPurpose::Entries { group, from, to } => {
             let records = found.unwrap_or_else(|error| {

@@ -19,7 +19,7 @@ const COST_CHECKS_PER_LIMIT: u64 = 16;
 /// Begins the snapshot that shortens a long replay most, if there is one.
 pub(super) fn snapshot_for_replay(host: &mut Host, effects: &mut Effects) {
     let work_max = host.core.config.base_log_bytes().saturating_mul(INSTRUCTIONS_PER_LOG_BYTE);
-    if host.core.retention.recent_instructions < work_max / COST_CHECKS_PER_LIMIT {
+    if host.core.retention.instructions_since_check < work_max / COST_CHECKS_PER_LIMIT {
         return;
     }
     let is_long =
@@ -37,5 +37,5 @@ pub(super) fn snapshot_for_replay(host: &mut Host, effects: &mut Effects) {
         Some((_, i)) => host.core.start_compaction(&mut host.replicas[i], effects),
         None => {}
     }
-    host.core.retention.recent_instructions = 0;
+    host.core.retention.instructions_since_check = 0;
 }

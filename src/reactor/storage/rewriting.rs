@@ -25,7 +25,7 @@ use sunstar_wal::{BatchNumber, EntryRecord, LogError, PinningGroup, ReadSpan, Se
 use super::lagging_followers::update_lagging_followers;
 use super::replay::snapshot_for_replay;
 use super::size_limit::{is_log_too_long, segment_budget};
-use super::skipped::snapshot_past_skipped;
+use super::skipped::snapshot_skipped_commands;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
@@ -49,9 +49,9 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
     continue_snapshot(host, now, effects);
     if host.core.snapshots.can_start_write(now) {
-        begin_install(host, now, effects);
+        write_next_received_snapshot(host, now, effects);
     }
-    snapshot_past_skipped(host, now, effects);
+    snapshot_skipped_commands(host, now, effects);
     if host.core.snapshots.can_start_write(now) {
         snapshot_for_lanes(host, effects);
     }
@@ -82,8 +82,8 @@ fn continue_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
         && (segment_budget(core) == 0
             || core.has_image_pressure()
             || !core.memory.shrunk_groups.is_empty());
-    let (_, logged, _) = core.persistence.totals();
-    if !core.snapshots.throttle(now, logged, is_urgent) {
+    let (_, logged, _) = core.persistence.write_stats();
+    if !core.snapshots.throttle_next_chunk(now, logged, is_urgent) {
         core.snapshots.write_due_chunk(effects);
     }
 }
@@ -94,7 +94,7 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     if holders.is_empty() {
         return;
     }
-    let bytes: u64 = holders.iter().map(|holder| holder.bytes as u64).sum();
+    let bytes: u64 = holders.iter().map(|holder| holder.entry_bytes as u64).sum();
     let little = bytes <= host.core.config.segment_bytes / REWRITE_THRESHOLD_DIVISOR
         && !host.core.persistence.is_reserve_low();
     let readable = host.core.retention.unreadable_segment != Some(segment);
@@ -102,28 +102,28 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
     if little && readable && !heaviest.is_some_and(is_better_covered) {
         begin_rewriting(host, segment);
-    } else if holders.iter().any(|holder| is_replay_awaited(host, holder.group)) {
+    } else if holders.iter().any(|holder| must_wait_for_replay(host, holder.group)) {
         // Wait: a snapshot during a replay would free only part of the log, and retain every value that the rest
         // overwrites.
     } else if let Some((_, i)) = heaviest {
         // A suspended replica gets its snapshot as soon as its long-running command ends.
         if !host.replicas[i].machine.is_suspended() {
             host.core.start_compaction(&mut host.replicas[i], effects);
-            let (_, logged_bytes, _) = host.core.persistence.totals();
+            let (_, logged_bytes, _) = host.core.persistence.write_stats();
             host.core.snapshots.set_throttle(SnapshotThrottle { started_at: now, logged_bytes });
         }
     } else if holders.iter().any(|holder| awaits_state_snapshot(host, now, holder.group)) {
-        // A secondary lane holds the segment, so wait for the snapshot of its group's state.
+        // The segment has entries of a secondary lane, which only a snapshot of its group's state machine frees, so wait.
     } else if readable {
         begin_rewriting(host, segment);
     }
 }
 
 /// Whether a group is still replaying entries from disk, and log compaction should wait for the replay.
-fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
+fn must_wait_for_replay(host: &Host, group: GroupId) -> bool {
     host.index_of(group).is_some_and(|i| {
         let (replica, retention) = (&host.replicas[i], &host.core.retention);
-        let is_replaying = retention.is_loading
+        let is_replaying = retention.is_reading_payloads
             || replica.has_more_to_apply()
             || replica.next_to_load(&host.core).is_some();
         replica.raft.unloaded().is_some() && (is_replaying || retention.has_disk_space)
@@ -148,7 +148,7 @@ fn freeable_bytes(host: &Host, holder: &PinningGroup) -> Option<(usize, usize)> 
         replica.durable.snapshot_index < replica.applied_in_lane(holder.group)
             && host.may_snapshot(i)
     };
-    frees.then_some((holder.bytes, i))
+    frees.then_some((holder.entry_bytes, i))
 }
 
 /// The cost of a snapshot of a replica's state, as bytes of entries written again.
@@ -156,7 +156,7 @@ fn snapshot_cost(host: &Host, i: usize) -> u64 {
     host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_COST_DIVISOR
 }
 
-/// Whether a lane waits for a snapshot of its group's state.
+/// Whether compacting a secondary lane's log must wait for a snapshot of its group's state machine.
 fn awaits_state_snapshot(host: &mut Host, now: Time, group: GroupId) -> bool {
     host.index_of(group).is_some_and(|i| request_state_snapshot(host, now, i))
 }
@@ -177,7 +177,7 @@ fn continue_rewriting(host: &mut Host) {
         }
     } else if !rewrite.is_reading && !busy {
         rewrite.is_reading = true;
-        host.core.retention.old_entries.enqueue(ReadPurpose::SegmentRewrite(rewrite.next_batch));
+        host.core.retention.log_reads.enqueue(ReadPurpose::SegmentRewrite(rewrite.next_batch));
     }
 }
 
@@ -185,7 +185,7 @@ fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
     let Some(i) = host.index_of(group) else { return };
     let (raft, index) = (&host.replicas[i].raft, record.index);
     if index <= raft.applied_index() || raft.term_at(index) == Some(record.term) {
-        host.core.persistence.log_mut().stage_copy(group, record);
+        host.core.persistence.log_mut().stage_entry_copy(group, record);
     }
 }
 
@@ -214,8 +214,8 @@ pub(super) fn handle_rewrite_read(
 
 /// Begins to write the received state that has waited longest and is still wanted. An unwanted one
 /// must not be written: its file would replace a later snapshot, from which the log goes on.
-fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
-    while let Some((group, meta, install)) = host.core.snapshots.installs.pop_front() {
+fn write_next_received_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
+    while let Some((group, meta, install)) = host.core.snapshots.pending_installs.pop_front() {
         let Some(i) = host.index_of(group) else {
             host.core.garbage.add_machine(install.machine);
             continue;

@@ -9,9 +9,9 @@ use crate::effects::Effects;
 use crate::host::Host;
 use crate::state::skipping::CommandId;
 
-/// Begins a snapshot of each state that has passed a skipped command, and withholds the command's
-/// entry once that is durable.
-pub(super) fn snapshot_past_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
+/// Snapshots each state machine that is past a command from `--skip-commands`. Once the snapshot is durable, followers
+/// get it instead of that command's entry.
+pub(super) fn snapshot_skipped_commands(host: &mut Host, now: Time, effects: &mut Effects) {
     if host.core.outbox.executor.skips.awaiting_snapshot.is_empty() {
         return;
     }
@@ -36,9 +36,9 @@ fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut
         }
         return false;
     }
-    // With several lanes, `index` is a merged index, and may be beyond the end of this log.
+    // In a multi-leader group, `index` counts the entries of all its logs, so it may be past the end of this log.
     let durable = &mut host.replicas[i].durable;
-    durable.withheld_upto = durable.withheld_upto.max(index.min(snapshot_index));
+    durable.unsendable_upto = durable.unsendable_upto.max(index.min(snapshot_index));
     let stored_from = host.core.persistence.log().first_stored_index(group);
     let is_gone = host.replicas[i].evict(now, snapshot_index, stored_from);
     if is_gone {

@@ -19,12 +19,12 @@ use crate::host::Host;
 /// apart, and messages seldom take this long.
 const DATE_ERROR_MAX: Micros = Micros::from_millis(50);
 
-/// How soon the dates are checked again after a correction, or while a member's clock is unknown.
+/// The delay before rechecking groups' wall-clock offsets after a correction, or while a member's clock is unknown.
 const RECHECK_DELAY: Micros = Micros::from_millis(500);
 
 impl ClockTimers {
-    /// Schedules a check of the calendar date when a replica becomes leader or upgrades to a version with dates. Also
-    /// does so after a correction is applied, since clocks may have changed while it was in flight.
+    /// Schedules a check of the group's wall-clock offset when a replica becomes leader or upgrades to a version that
+    /// has one. Also does so after a correction is applied, since clocks may have changed while it was in flight.
     pub(crate) fn schedule_date_check(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if replica.is_leader() && replica.machine.rules().has_dates() {
@@ -35,7 +35,7 @@ impl ClockTimers {
         }
     }
 
-    /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
+    /// Corrects the wall-clock offset of each group led here against its members' clocks, if any clock has changed.
     pub(crate) fn correct_dates(&mut self, host: &mut Host, now: Time) {
         if self.date_check_at.take_if(|at| *at <= now).is_none() {
             return;
@@ -66,8 +66,8 @@ impl ClockTimers {
     }
 }
 
-/// Returns the offset from log time to the voters' wall clocks, keeping the current offset `current` if their clocks
-/// allow it. `None` while a voter that is up has not reported its clock.
+/// Returns the offset from the clock for entry timestamps to the voters' wall clocks, keeping the current offset
+/// `current` if their clocks allow it. `None` while a voter that is up has not reported its clock.
 fn date_offset(
     core: &Core,
     members: &Configuration,

@@ -60,7 +60,7 @@ impl ClockTimers {
     }
 
     /// Proposes an entry to advance log time in each group with an expired key. `is_paused`: a backup has paused writes.
-    pub(crate) fn expire(&mut self, host: &mut Host, now: Time, is_paused: bool) {
+    pub(crate) fn propose_key_expiry(&mut self, host: &mut Host, now: Time, is_paused: bool) {
         while let Some(i) = self.expiries.pop_expired(now) {
             host.replicas[i].time.expirer.next_at = None;
             host.replicas[i].propose_time_advance(&host.core, now, is_paused);
@@ -72,8 +72,9 @@ impl ClockTimers {
 impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
-        if !self.is_trusted_leader() || !self.slots.has_first_epoch() {
-            (self.time.expirer.proposed_index, self.time.expirer.is_awaited) = (Index::ZERO, false);
+        if !self.is_trusted_leader() || !self.slots.has_adopted_map() {
+            (self.time.expirer.proposed_index, self.time.expirer.has_waiting_read) =
+                (Index::ZERO, false);
             return None;
         }
         if self.time.expirer.proposed_index > self.last_applied_in_log().0 {
@@ -82,12 +83,12 @@ impl Replica {
         let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
         self.log_time(core, now);
         let at = self.time.log_clock.when(due);
-        let Expirer { proposed_at, failed_at, is_awaited, .. } = self.time.expirer;
+        let Expirer { proposed_at, failed_at, has_waiting_read, .. } = self.time.expirer;
         let is_left = due <= self.machine.clock()
             && !self.defers_key_expiry(now)
             && !is_planted(PlantedBug::DueKeysPileUp);
         let paused_until =
-            proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + EXPIRY_INTERVAL);
+            proposed_at.filter(|_| !has_waiting_read && !is_left).map(|at| at + EXPIRY_INTERVAL);
         let at = at.max(paused_until.unwrap_or_default());
         Some(at.max(failed_at.map(|at| at + EXPIRY_RETRY_DELAY).unwrap_or_default()))
     }
@@ -96,14 +97,13 @@ impl Replica {
         self.time.eviction_floor(now).is_some() && self.machine.rules().passes_time_alone()
     }
 
-    /// Proposes an entry without commands.
+    /// Proposes an entry without client commands, whose timestamp advances the state machine's clock.
     fn propose_time_advance(&mut self, core: &Core, now: Time, is_paused: bool) {
         self.time.expirer.failed_at = Some(now);
-        // On a full disk the entry can wait, unless a read needs it. Queued commands make an entry
-        // anyway.
+        // On a full disk, skip the key expiry entry unless a read waits for it. Queued commands advance the time anyway.
         let persistence = &core.persistence;
-        let has_room =
-            !persistence.is_full() || self.time.expirer.is_awaited && !persistence.is_reserve_low();
+        let has_room = !persistence.is_full()
+            || self.time.expirer.has_waiting_read && !persistence.is_reserve_low();
         let may_write = has_room && persistence.can_write() && !is_paused;
         if !may_write || self.requests.has_commands() {
             return;

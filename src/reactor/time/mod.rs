@@ -11,7 +11,7 @@ use sunstar_base::Time;
 
 use crate::host::timers::Timers;
 
-/// The core's timers for key expiry and for checking the groups' calendar dates.
+/// The core's timers for key expiry, and for checking each group's time against its members' wall clocks.
 #[derive(Default)]
 pub(crate) struct ClockTimers {
     /// When each replica's next key expires.

@@ -8,7 +8,7 @@ use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::replica::clock::logged_date_offset;
+use crate::replica::clock::logged_wall_clock_offset;
 
 /// The longest that a start waits for a wall clock that was set back. A clock that is further
 /// behind is taken to be right.
@@ -66,18 +66,18 @@ impl ClockTimers {
     }
 }
 
-/// Returns how long to wait after recovery for the wall clock to catch up with the dates of the last entries.
+/// Returns how long to wait at startup for a wall clock that was set back to reach the time of the last entries.
 pub(crate) fn wall_clock_lag(host: &Host, now: Time) -> Micros {
     let wall = host.core.config.clock(now);
     let lags = host.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
-        let ahead = logged_date_offset(&replica.raft, &replica.machine);
+        let ahead = logged_wall_clock_offset(&replica.raft, &replica.machine);
         let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
         Micros(date.saturating_sub(wall.0))
     });
     lags.filter(|&lag| lag <= CLOCK_LAG_WAIT_MAX).max().unwrap_or_default()
 }
 
-/// Restarts log time from the last entries' timestamps as of `now`. Only valid before the first input.
+/// Resets each group's clock to its last entry's timestamp as of `now`. Only valid before the first input.
 pub(crate) fn restart_log_time(host: &mut Host, now: Time) {
     for replica in &mut host.replicas {
         replica.time.log_clock = LogClock::default();

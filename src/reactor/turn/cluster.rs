@@ -24,7 +24,7 @@ impl Reactor {
     ) {
         self.host.core.peers.record_identity(node, incarnation, first);
         if self.host.core.peers.mark_up(now, node, incarnation, smp) {
-            self.placement.resync_map_with(&mut self.host.core, node);
+            self.master_service.resync_map_with(&mut self.host.core, node);
             self.movement.resend_progress_to(&mut self.host, node);
             self.node_changed(now, node);
             self.handovers.campaign_where_preferred(&mut self.host, now);
@@ -69,7 +69,7 @@ impl Reactor {
     /// messages may be lost.
     pub(super) fn reset_peer(&mut self, now: Time, node: NodeId) {
         self.host.core.snapshots.outgoing.reset(node);
-        self.placement.resync_map_with(&mut self.host.core, node);
+        self.master_service.resync_map_with(&mut self.host.core, node);
         self.movement.resend_progress_to(&mut self.host, node);
         for i in 0..self.host.replicas.len() {
             let meta = self.host.replicas[i].group == META;
@@ -81,7 +81,7 @@ impl Reactor {
 
     /// Adopts a map that has become durable, and tells the other cores and nodes.
     pub(super) fn map_written(&mut self, now: Time, epoch: u64) {
-        let Some(bytes) = self.placement.finish_map_write(epoch) else { return };
+        let Some(bytes) = self.master_service.finish_map_write(epoch) else { return };
         send_map_to_cores(&mut self.host.core, &bytes);
         self.adopt_map(now, &bytes);
         for node in self.host.core.peers.broadcast_targets() {
@@ -96,7 +96,7 @@ impl Reactor {
             return self.movement.resend_progress(&mut self.host);
         }
         let before = self.host.core.map.epoch;
-        self.placement.adopt_map(&mut self.host.core, map);
+        self.master_service.adopt_map(&mut self.host.core, map);
         for i in 0..self.host.replicas.len() {
             self.host.touch(i);
             self.host.replicas[i].follow_map(&self.host.core.map);
@@ -119,7 +119,7 @@ impl Reactor {
             self.host.replicas.iter().filter(|it| it.is_hosted()).map(|it| (it.group, &it.raft));
         let Core { peers, config, map, .. } = &mut self.host.core;
         for node in peers.recompute_mesh(config.node, map, &hubs, here, effects) {
-            self.placement.resync_map_with(&mut self.host.core, node);
+            self.master_service.resync_map_with(&mut self.host.core, node);
             announce_all_locations(&mut self.host, node);
         }
     }

@@ -13,7 +13,9 @@ use crate::clients::routing::{handle_client_closed, route_forwarded_frame};
 use crate::convert::{self, IncomingMessage};
 use crate::effects::CoreMessage;
 use crate::master::map::use_overdue_map;
-use crate::master::versions::{handle_peer_versions, handle_version_trusted, set_version_in_force};
+use crate::master::versions::{
+    handle_peer_versions, handle_version_confirmed, set_version_in_force,
+};
 use crate::members::operations::execute_operation;
 use crate::members::presence::{is_from_leader, postpone_retirement};
 use crate::members::replacement::accepts_sender;
@@ -62,22 +64,22 @@ impl Reactor {
             (IncomingMessage::GroupLocation(location), _) => {
                 self.members.handle_location(host, movement, from.node, group, &location);
             }
-            (IncomingMessage::Verbatim(PeerBody::AdminRequest { request, body }), _) => {
+            (IncomingMessage::Unconverted(PeerBody::AdminRequest { request, body }), _) => {
                 self.handle_admin_request(now, from.node, group, request, body);
             }
-            (IncomingMessage::Verbatim(PeerBody::AdminReply { request, body }), _) => {
+            (IncomingMessage::Unconverted(PeerBody::AdminReply { request, body }), _) => {
                 self.admin.handle_reply(&mut host.core, request, body);
             }
-            (IncomingMessage::Verbatim(PeerBody::Users(message)), _) => {
+            (IncomingMessage::Unconverted(PeerBody::Users(message)), _) => {
                 self.users.receive(&mut host.core, from.node, &message);
             }
-            (IncomingMessage::Verbatim(PeerBody::PubSub(body)), _) => {
+            (IncomingMessage::Unconverted(PeerBody::PubSub(body)), _) => {
                 host.core.broker.handle_peer_packet(now, from, body);
             }
-            (IncomingMessage::Verbatim(PeerBody::Map { epoch, body }), _) => {
-                self.placement.handle_map_message(host, movement, now, from.node, epoch, body);
+            (IncomingMessage::Unconverted(PeerBody::Map { epoch, body }), _) => {
+                self.master_service.handle_map_message(host, movement, now, from.node, epoch, body);
             }
-            (IncomingMessage::Verbatim(PeerBody::Movement { body, sender, sent: hops }), _) => {
+            (IncomingMessage::Unconverted(PeerBody::Movement { body, sender, sent: hops }), _) => {
                 let origin = MessageOrigin { sender, node: from.node };
                 movement.receive_or_relay(host, now, group, origin, hops, body);
             }
@@ -110,16 +112,16 @@ impl Reactor {
                 host.touch(i);
                 host.replicas[i].handle_snapshot_ack(&mut host.core, from.node, ack, now);
             }
-            (IncomingMessage::Verbatim(PeerBody::State(HashMessage::Wants)), Some(i)) => {
+            (IncomingMessage::Unconverted(PeerBody::State(HashMessage::Wants)), Some(i)) => {
                 host.replicas[i].handle_state_request(&mut host.core, from.node, now);
                 host.touch(i);
             }
-            (IncomingMessage::Verbatim(PeerBody::State(message)), Some(i)) => {
+            (IncomingMessage::Unconverted(PeerBody::State(message)), Some(i)) => {
                 let core = &mut host.core;
-                host.replicas[i].handle_state_message(core, now, from.node, term, message);
+                host.replicas[i].handle_hash_message(core, now, from.node, term, message);
                 host.touch(i);
             }
-            (IncomingMessage::Verbatim(PeerBody::Room(message)), Some(i)) => {
+            (IncomingMessage::Unconverted(PeerBody::Room(message)), Some(i)) => {
                 deliver_memory_message(host, now, i, from.node, term, message);
             }
             _ => {}
@@ -132,7 +134,9 @@ impl Reactor {
             CoreMessage::Request { connection, frame } => {
                 route_forwarded_frame(host, now, from, connection, frame);
             }
-            CoreMessage::Reply { connection, bytes } => host.core.outbox.relay(connection, &bytes),
+            CoreMessage::Reply { connection, bytes } => {
+                host.core.outbox.relay_reply(connection, &bytes);
+            }
             CoreMessage::ClientClosed { connection } => {
                 handle_client_closed(host, now, Some(from), connection);
             }
@@ -148,7 +152,7 @@ impl Reactor {
             }
             CoreMessage::PubSub(packet) => host.core.broker.handle_core_packet(now, from, *packet),
             CoreMessage::VersionInForce { version } => set_version_in_force(host, version, false),
-            CoreMessage::VersionTrusted { version } => handle_version_trusted(host, version),
+            CoreMessage::VersionConfirmed { version } => handle_version_confirmed(host, version),
             CoreMessage::LaneTraffic { lane, body } => handle_lane_message(host, now, lane, *body),
             CoreMessage::SlotMigration { group, bytes } => {
                 movement.queue_message(&mut host.core, group, None, &bytes);
@@ -232,7 +236,7 @@ impl Reactor {
                 host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
             }
             (Ok(Some(message)), Some(i)) if group == META => {
-                self.placement.receive(host, movement, now, i, origin, &message);
+                self.master_service.handle_group_message(host, movement, now, i, origin, &message);
             }
             (Ok(Some(message)), Some(i)) => {
                 let length = frame.bytes.len();
@@ -247,8 +251,8 @@ impl Reactor {
     }
 
     pub(super) fn ask_master(&mut self, now: Time, caller: Caller, request: MasterRequest) {
-        let Self { placement, host, admin, users, .. } = self;
-        placement.handle_request(host, admin, users, now, caller, request);
+        let Self { master_service, host, admin, users, .. } = self;
+        master_service.handle_request(host, admin, users, now, caller, request);
     }
 }
 

@@ -36,7 +36,7 @@ use crate::memory::eviction::evict_if_needed;
 use crate::memory::turn::{finish_memory_turn, resume_memory_waiters, update_replica_memory};
 use crate::merging::turn::{forward_to_lanes, merge_lanes, next_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
-use crate::movement::Movement;
+use crate::movement::SlotMover;
 use crate::planted::{PlantedBug, is_planted};
 use crate::recovery::first_start::FirstStart;
 use crate::recovery::{self, Recovered};
@@ -66,8 +66,8 @@ pub struct Reactor {
     hash_checks: HashCheckSchedule,
     backups: Backups,
     image_limiter: CowImageLimiter,
-    movement: Movement,
-    placement: MasterService,
+    movement: SlotMover,
+    master_service: MasterService,
     users: UserReplicator,
     usage_tracker: UsageTracker,
 }
@@ -111,7 +111,7 @@ impl Reactor {
             Input::UsersWritten { version } => self.users.mark_stored(version),
             Input::MapWritten { epoch } => self.map_written(now, epoch),
             Input::MapReceived { epoch, bytes } => {
-                self.placement.receive_map(host, &mut self.movement, now, epoch, bytes);
+                self.master_service.receive_map(host, &mut self.movement, now, epoch, bytes);
             }
             Input::NodeUp { node, incarnation, is_first, smp } => {
                 self.node_up(now, node, incarnation, is_first, smp);
@@ -132,9 +132,11 @@ impl Reactor {
                     self.handovers.schedule_leader_check(&host.core, now);
                 }
             }
-            Input::ConcentrateSlotsAtBootstrap => self.placement.concentrate_slots_at_bootstrap(),
+            Input::ConcentrateSlotsAtBootstrap => {
+                self.master_service.concentrate_slots_at_bootstrap();
+            }
             Input::SuperviseAtFirstStart { auto_balance } => {
-                self.placement.enable_supervision(auto_balance);
+                self.master_service.enable_supervision(auto_balance);
             }
             Input::LimitFullMesh { nodes_max } => host.core.peers.set_full_mesh_limit(nodes_max),
             Input::WallClockChanged { offset } => {
@@ -154,18 +156,18 @@ impl Reactor {
         self.tick(now);
         self.backups.expire_sessions(&mut self.host.core, now);
         resume_memory_waiters(&mut self.host, now);
-        evict_if_needed(&mut self.host, now, self.backups.is_paused());
-        self.clock_timers.expire(&mut self.host, now, self.backups.is_paused());
+        evict_if_needed(&mut self.host, now, self.backups.pauses_writes());
+        self.clock_timers.propose_key_expiry(&mut self.host, now, self.backups.pauses_writes());
         self.move_slots(now);
         self.hash_checks.compare_states(&mut self.host, now);
-        self.placement.bootstrap_master(&mut self.host, now);
-        self.placement.reconcile(&mut self.host, &mut self.movement, now);
-        self.placement.raise_versions(&mut self.host, now);
-        self.placement.concentrate_initial_slots(&mut self.host, now);
+        self.master_service.bootstrap_master(&mut self.host, now);
+        self.master_service.reconcile(&mut self.host, &mut self.movement, now);
+        self.master_service.raise_versions(&mut self.host, now);
+        self.master_service.concentrate_initial_slots(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
-        self.placement.admit_waiting(&mut self.host, &mut self.admin, now);
-        self.placement.check_idle_groups(&mut self.host, now);
-        self.placement.supervise(&mut self.host, now);
+        self.master_service.admit_waiting(&mut self.host, &mut self.admin, now);
+        self.master_service.check_idle_groups(&mut self.host, now);
+        self.master_service.supervise(&mut self.host, now);
         self.clock_timers.correct_dates(&mut self.host, now);
         self.propose(now);
         restore_received(&mut self.host);
@@ -176,16 +178,16 @@ impl Reactor {
         self.members.retire_departed(&mut self.host, now);
         free_segments(&mut self.host, now, effects);
         self.host.core.persistence.issue_writes(now, effects);
-        // Actions that staged no record can run at once if no log write is in flight.
-        let ready = self.host.core.persistence.take_ready();
+        // Actions that wait for durability but added no log record can run at once if no log write is in flight.
+        let ready = self.host.core.persistence.take_ready_actions();
         if !ready.is_empty() {
             run_durable_actions(&mut self.host, now, ready);
             self.process_replicas(now);
             self.host.core.persistence.issue_writes(now, effects);
         }
         self.handovers.watch_disk(&mut self.host.core, now);
-        self.backups.pin_images(&mut self.host);
-        self.usage_tracker.measure_skipped(&self.host);
+        self.backups.take_requested_images(&mut self.host);
+        self.usage_tracker.measure_missed_groups(&self.host);
         let Self { host, movement, backups, .. } = self;
         self.image_limiter.enforce_budget(host, movement, backups, now);
         self.movement.reclaim_memory(&mut self.host, now);
@@ -194,7 +196,7 @@ impl Reactor {
         evict_old_entries(&mut self.host, now);
         read_old_entries(&mut self.host, now, effects);
         if is_planted(PlantedBug::MapUnkept)
-            && let Some(epoch) = self.placement.writing_epoch()
+            && let Some(epoch) = self.master_service.writing_epoch()
         {
             self.map_written(now, epoch);
         }
@@ -210,9 +212,9 @@ impl Reactor {
             core.peers.large_batches.record(now, bytes, core.config.election_timeout);
         }
         core.outbox.replies.drain(core.broker.undelivered_batches(now), effects);
-        effects.core_sends.append(&mut core.core_sends);
+        effects.core_sends.append(&mut core.mesh_sends);
         self.admin.drain_into(effects);
-        self.placement.drain_into(effects);
+        self.master_service.drain_into(effects);
         core.snapshots.drain_into(effects);
         self.invalidations.drain_into(effects);
     }
@@ -220,7 +222,7 @@ impl Reactor {
     /// When the next turn is needed even if nothing arrives: at once while entries wait to be
     /// applied.
     pub fn deadline(&self) -> Time {
-        if !self.host.touched_replicas.is_empty() || self.host.merges.is_due() {
+        if !self.host.touched_replicas.is_empty() || self.host.merge_queues.has_pending_work() {
             return Time(0);
         }
         let deadlines = [
@@ -229,7 +231,7 @@ impl Reactor {
             self.host.core.deadline(),
             self.clock_timers.deadline(),
             self.members.deadline(),
-            self.placement.deadline(),
+            self.master_service.deadline(),
             self.users.deadline(),
             self.hash_checks.deadline(),
             self.movement.deadline(),
@@ -266,11 +268,11 @@ impl Reactor {
             clock_timers: ClockTimers::default(),
             admin: AdminRequests::new(seed),
             hash_checks: HashCheckSchedule::default(),
-            movement: Movement::new(seed),
+            movement: SlotMover::new(seed),
             backups: Backups::default(),
             image_limiter: CowImageLimiter::default(),
             first_start: FirstStart::new(now),
-            placement: MasterService::default(),
+            master_service: MasterService::default(),
             users: UserReplicator::default(),
             members: MembershipChecks::new(now),
             handovers: Handovers::new(now),
@@ -283,7 +285,7 @@ impl Reactor {
     }
 
     fn tick(&mut self, now: Time) {
-        // The read timers only wake the core precisely. `timers` has the same deadlines, and runs the ticks.
+        // Expired read timers only wake the core on time. `timers` has the same deadlines, and ticks Raft.
         while let Some(i) = self.host.reads_timers.pop_expired(now) {
             self.host.replicas[i].reads_timer = None;
         }
@@ -306,7 +308,7 @@ impl Reactor {
         }
         self.handovers.check_leaders_if_due(&mut self.host, now);
         self.members.reconcile(&mut self.host, &mut self.movement, now);
-        self.placement.resend_map(&mut self.host, &mut self.movement, now);
+        self.master_service.resend_map(&mut self.host, &mut self.movement, now);
         self.first_start.log_awaited_nodes(&self.host, now);
     }
 
@@ -316,12 +318,12 @@ impl Reactor {
         if self.host.core.batcher.update_delay(now) {
             return;
         }
-        while let Some(i) = self.host.core.batcher.pop_reader() {
+        while let Some(i) = self.host.core.batcher.pop_delayed_replica() {
             if !is_planted(PlantedBug::BeatForgetsReads) {
                 self.host.touch(i);
             }
         }
-        if self.backups.is_paused() {
+        if self.backups.pauses_writes() {
             return;
         }
         forward_to_lanes(&mut self.host, now);
@@ -360,7 +362,7 @@ impl Reactor {
             }
             replica.process_output(&mut self.host.core, now);
             if reads_wait && replica.requests.reads.due_round_id().is_some() {
-                self.host.core.batcher.add_reader(i);
+                self.host.core.batcher.delay_reads_of(i);
             }
             needs_check |= replica.needs_leader_check(&self.host.core);
             if replica.raft.deadline() < replica.timer {
@@ -387,7 +389,7 @@ impl Reactor {
 
     /// Lets each subsystem react after the replica at `i` was processed.
     fn notify_subsystems(&mut self, now: Time, i: usize) {
-        let Self { host, movement, members, clock_timers, placement, admin, users, .. } = self;
+        let Self { host, movement, members, clock_timers, master_service, admin, users, .. } = self;
         host.update_usage(i);
         update_replica_memory(host, now, i);
         movement.wake_on_capacity(host, i);
@@ -400,9 +402,9 @@ impl Reactor {
         movement.schedule_work(host, i);
         clock_timers.schedule_expiry(host, now, i);
         clock_timers.schedule_date_check(host, now, i);
-        placement.after_apply(host, movement, admin, users, now, i);
+        master_service.after_apply(host, movement, admin, users, now, i);
         members.watch_members(host, now, i);
-        placement.schedule_upgrade(host, i);
+        master_service.schedule_upgrade(host, i);
         let replica = &host.replicas[i];
         if replica.is_hosted() {
             host.core.peers.watch_group_peers(replica.group, &replica.raft);

@@ -12,23 +12,23 @@ use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;
-use crate::master::versions::imminent_version;
+use crate::master::versions::expected_cluster_version;
 use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
 use crate::state::catching_up::ReplayProgress;
-use crate::state::clients::locality::Locality;
+use crate::state::clients::locality::SlotLocalityStats;
 use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, SkippedCommands};
 use crate::status::readiness::needed_replicas;
 use crate::status::usage::CoreUsage;
-use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
+use crate::status::{CoreMemoryStats, CoreStatus, GroupStatus, ReplicaView};
 use crate::storage::size_limit;
 use crate::time::wall_clock::{restart_log_time, wall_clock_lag};
 
 impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
-    pub const fn held_bytes(&self) -> u64 {
+    pub const fn memory_held_bytes(&self) -> u64 {
         let (usage, memory) = (&self.host.core.usage, &self.host.core.memory);
         usage.state + usage.entry_bytes + usage.incoming_snapshot + memory.image_bytes
     }
@@ -50,7 +50,7 @@ impl Reactor {
         self.host.core.batcher.set_cpu_wait(wait);
     }
 
-    /// How many replicas keep a long reply or a scratch copy for a later read.
+    /// Returns how many replicas cache data for a later read: a large reply, or a script's copies of keys.
     #[doc(hidden)]
     pub fn replicas_with_read_copies(&self) -> usize {
         self.host.replicas.iter().filter(|it| it.machine.has_read_buffers()).count()
@@ -84,7 +84,7 @@ impl Reactor {
     /// A summary for the administration port; `with_hash` computes state hashes, O(state).
     pub fn status(&self, with_hash: bool) -> CoreStatus {
         let counters = self.host.core.outbox.executor.counters;
-        let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
+        let (log_writes, log_bytes, waits) = self.host.core.persistence.write_stats();
         let data = self.host.replicas.iter().map(|replica| replica.machine.data_size().bytes);
         let pressure = &self.host.core.memory.pressure;
         CoreStatus {
@@ -108,7 +108,7 @@ impl Reactor {
             log_segment_waits: waits.count,
             log_segment_wait_ms: waits.total.0 / 1_000,
             log_segment_wait_max_ms: waits.longest.0 / 1_000,
-            log_reads: self.host.core.retention.old_entries.started_count,
+            log_reads: self.host.core.retention.log_reads.started_count,
             log_segments: self.host.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
             entries_in_memory_bytes: self.host.core.usage.entry_bytes,
@@ -134,7 +134,7 @@ impl Reactor {
         needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
     }
 
-    /// The bytes of the groups led here, and their commands since this was last asked. Takes up to a millisecond.
+    /// Returns the data sizes of the groups led here, and their command counts since the last call. Takes up to 1 ms.
     pub fn take_usage(&mut self) -> CoreUsage {
         self.usage_tracker.measure(&mut self.host)
     }
@@ -166,14 +166,14 @@ impl Reactor {
     }
 
     /// The bytes that the core holds in memory. Cheap.
-    pub fn memory_usage(&self) -> MemoryView {
+    pub fn memory_usage(&self) -> CoreMemoryStats {
         let core = &self.host.core;
-        MemoryView {
+        CoreMemoryStats {
             state_bytes: core.usage.state,
             reserved_bytes: core.usage.reserved,
             image_bytes: core.memory.image_bytes,
             incoming_snapshot_bytes: core.usage.incoming_snapshot,
-            overcommit_max: core.config.overcommit_bytes_max(),
+            overcommit_bytes_max: core.config.overcommit_bytes_max(),
         }
     }
 
@@ -203,9 +203,9 @@ impl Reactor {
         statuses
     }
 
-    /// Replaces the standard limits of calls. For tests and simulators, which must give the same
-    /// ones to every reactor of a cluster before its first turn.
-    pub const fn set_limits(&mut self, limits: Limits) {
+    /// Replaces the default execution limits of commands and scripts. For tests and simulators, which must give the
+    /// same ones to every reactor of a cluster before its first turn.
+    pub const fn set_execution_limits(&mut self, limits: Limits) {
         self.host.core.outbox.executor.limits = limits;
     }
 
@@ -222,11 +222,11 @@ impl Reactor {
 
     /// Whether the first map is about to be replaced by one that concentrates the slots in few groups. On core 0 only.
     pub fn awaits_slot_concentration(&self) -> bool {
-        self.placement.awaits_slot_concentration(&self.host)
+        self.master_service.awaits_slot_concentration(&self.host)
     }
 
     /// How the commands that were executed here are distributed over slots.
-    pub const fn locality(&self) -> Locality {
+    pub const fn slot_locality(&self) -> SlotLocalityStats {
         self.host.core.outbox.executor.locality
     }
 
@@ -270,14 +270,14 @@ impl Reactor {
     /// groups led elsewhere.
     pub fn has_no_pending_requests(&self) -> bool {
         self.host.core.outbox.replies.is_empty()
-            && self.host.merges.is_quiescent()
+            && self.host.merge_queues.is_quiescent()
             && self.host.replicas.iter().all(Replica::is_quiescent)
     }
 
     /// Asserts the invariants that must hold after every event-loop turn. For tests and simulators.
     pub fn check_invariants(&self) {
         self.host.replicas.iter().for_each(Replica::check_invariants);
-        self.host.check_usage();
+        self.host.assert_memory_totals();
     }
 
     /// The leader of `group`, as far as is known here; `None` while the replica here knows none.
@@ -300,14 +300,14 @@ impl Reactor {
     /// does not split such commands: waiting fails with an error at worst, while splitting silently loses atomicity.
     pub fn supports_atomic_commit(&self, now: Time) -> Option<bool> {
         let has_holds = self.cluster_version().rules().has_holds()
-            || self.imminent_version(now).rules().has_holds();
-        (has_holds || self.host.core.peers.trusts_version).then_some(has_holds)
+            || self.expected_cluster_version(now).rules().has_holds();
+        (has_holds || self.host.core.peers.is_version_confirmed).then_some(has_holds)
     }
 
     /// Returns the version that groups have or are about to upgrade to. A new cluster starts at version 1, which its
     /// first clients should not see.
-    pub fn imminent_version(&self, now: Time) -> ClusterVersion {
-        imminent_version(&self.host.core, now)
+    pub fn expected_cluster_version(&self, now: Time) -> ClusterVersion {
+        expected_cluster_version(&self.host.core, now)
     }
 
     /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
@@ -318,7 +318,7 @@ impl Reactor {
         wall_clock_lag(&self.host, now)
     }
 
-    /// Restarts log time from the last entries' timestamps as of `now`. Only valid before the first input.
+    /// Resets each group's clock to its last entry's timestamp as of `now`. Only valid before the first input.
     pub fn restart_log_time(&mut self, now: Time) {
         restart_log_time(&mut self.host, now);
     }

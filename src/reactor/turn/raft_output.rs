@@ -19,7 +19,7 @@ impl Replica {
         }
         self.log_repair();
         self.report_state_index(core, now);
-        self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
+        self.apply_deferred = !self.apply_deferred && self.defers_applying();
         let stager = self.staging_role(core, now);
         core.persistence.stage(self.group, &mut self.output, stager);
         self.record_noticed_loss(core);
@@ -31,7 +31,7 @@ impl Replica {
         self.output.messages = messages;
         self.begin_time_slice(core, now);
         if !self.apply_deferred
-            && (self.is_multi_lane() || self.may_start_work(core))
+            && (self.is_multi_lane() || self.may_apply_or_read(core))
             && self.may_apply(core, now)
         {
             self.apply_committed(core, now);
@@ -39,7 +39,7 @@ impl Replica {
         if self.is_trusted_leader() {
             self.publisher.record_leadership(self.raft.term());
         }
-        let events = self.machine.take_events();
+        let events = self.machine.take_notifications();
         if !events.is_empty() {
             let (broker, nodes) = core.broker_and_nodes();
             broker.submit_events(nodes, now, &events);
@@ -80,14 +80,14 @@ impl Replica {
 
     /// Whether a follower defers applying to the next event-loop turn, so that it overlaps with the disk write. The
     /// leader waits for that write, while no client waits for the follower's results.
-    fn writes_before_applying(&self) -> bool {
+    fn defers_applying(&self) -> bool {
         let cost = || self.output.committed.iter().map(raft::Entry::cost).sum::<usize>();
         !self.output.entries.is_empty()
             && !self.is_leader()
             && !self.is_multi_lane()
-            && cost() >= DEFERRED_BYTES_MIN
+            && cost() >= DEFERRED_APPLY_BYTES_MIN
     }
 }
 
 /// The minimum bytes of entries for which applying is deferred. Fewer are applied faster than an extra turn runs.
-const DEFERRED_BYTES_MIN: usize = 2 << 10;
+const DEFERRED_APPLY_BYTES_MIN: usize = 2 << 10;

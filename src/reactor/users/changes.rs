@@ -109,7 +109,7 @@ impl UserReplicator {
             && self.required_quorums(core).all(|it| is_majority(it, has_stored))
     }
 
-    /// The members of every group that must store a change, as far as they are known here.
+    /// Returns the known members of every group in which a majority must store a user table change.
     fn required_quorums<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
         let groups =
             core.map.all_groups().filter(|info| !self.exempt_groups.contains(&info.id.base()));

@@ -8,7 +8,7 @@ use sunstar_base::{CoreId, NodeId, Term, Time, UserTable};
 use sunstar_placement::{GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
-use sunstar_wire::pubsub::Notifications;
+use sunstar_wire::pubsub::KeyspaceEventsConfig;
 
 use super::state::{TableVersions, UserReplicator};
 use crate::admin::AdminRequests;
@@ -18,7 +18,7 @@ use crate::host::Host;
 use crate::messages::users::UsersUpdate;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The pauses before a node that has not answered is asked again.
+/// The backoff between queries to a node that has not reported its user table version.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 800);
 
 impl UserReplicator {
@@ -93,7 +93,7 @@ impl UserReplicator {
         core.peers.users_version = table.version;
         let settings = ClusterSettings::in_table(&table.bytes);
         core.apply_memory_settings(&settings);
-        core.broker.configure(Notifications::from_settings(table.version, &settings));
+        core.broker.configure(KeyspaceEventsConfig::from_settings(table.version, &settings));
         if core.config.core == CoreId(0) {
             broadcast_to_cores(core, &UsersUpdate::Table(table.clone()));
         } else {
@@ -127,7 +127,7 @@ impl UserReplicator {
             self.update_quorum(host);
             self.store_and_announce(&mut host.core, effects);
             self.answer_propagated(&mut host.core, admin, now);
-            self.ask_nodes(&mut host.core, now, is_due);
+            self.query_node_versions(&mut host.core, now, is_due);
         }
         let state = (self.table.version, self.table_freshness());
         if self.published_version.replace(state) != Some(state) {
@@ -137,7 +137,7 @@ impl UserReplicator {
 
     fn update_quorum(&mut self, host: &mut Host) {
         let has_reported = |node| self.versions_of(&host.core, node).is_some();
-        let has_quorum = witness_groups(&host.core).any(|it| is_majority(it, has_reported))
+        let has_quorum = user_table_quorums(&host.core).any(|it| is_majority(it, has_reported))
             && !self.awaits_replay(host)
             || is_planted(PlantedBug::UsersTrustedAlone);
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum
@@ -174,7 +174,7 @@ impl UserReplicator {
     }
 
     /// Queries the nodes whose user table versions are missing or outdated. Retries, since messages may be lost.
-    fn ask_nodes(&mut self, core: &mut Core, now: Time, is_due: bool) {
+    fn query_node_versions(&mut self, core: &mut Core, now: Time, is_due: bool) {
         let awaited = self.unsynced_changes.last().map_or(0, |change| change.version);
         let mut nodes = core.peers.broadcast_targets();
         nodes.retain(|node| match self.node_versions.get(node) {
@@ -211,13 +211,14 @@ impl UserReplicator {
 ///
 /// Until a group is announced, only its founders are known. They do not count if the members have changed since, or if
 /// this node is a founder with a replaced disk, which could mistake its empty table for the cluster's.
-fn witness_groups(core: &Core) -> impl Iterator<Item = &Configuration> {
+fn user_table_quorums(core: &Core) -> impl Iterator<Item = &Configuration> {
     let owners = LazyCell::new(|| core.map.owning_groups());
     let is_witness =
         move |it: &&GroupInfo| it.id == META || owners.binary_search(&it.id.base()).is_ok();
     core.map.all_groups().filter(is_witness).filter_map(|info| {
         let known = core.directory.find(info.id)?;
-        let has_forgotten = core.has_joined && info.founders.contains(&core.config.node);
+        let has_forgotten =
+            core.joined_existing_cluster && info.founders.contains(&core.config.node);
         let is_guess = known.term == Term(0) && (has_forgotten || info.members != info.founders);
         (!is_guess).then_some(&known.configuration)
     })
@@ -225,7 +226,7 @@ fn witness_groups(core: &Core) -> impl Iterator<Item = &Configuration> {
 
 fn send_to_first_core(core: &mut Core, update: UsersUpdate) {
     let message = CoreMessage::UserSync(Box::new(update));
-    core.core_sends.push(CoreSend { to: CoreId(0), message });
+    core.mesh_sends.push(CoreSend { to: CoreId(0), message });
 }
 
 fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {

@@ -13,22 +13,23 @@ pub(crate) struct UserReplicator {
     pub(super) table: UserTable,
     /// The highest user table version that another node has announced.
     pub(super) highest_seen_version: u64,
-    /// Whether a majority of group 0, or of any group with slots, is up and has reported. Core 0 decides this.
+    /// Whether a majority of group 0, or of any group with slots, is up and has reported its user table version. Core 0
+    /// decides this.
     pub(super) has_quorum: bool,
-    /// The version and freshness that were last put into `Effects::user_table`.
+    /// The user table's version, and how current it is known to be, as last reported in `Effects::user_table`.
     pub(super) published_version: Option<(u64, Freshness)>,
     /// Whether the user table may need to be stored, announced or fetched.
     pub(super) needs_sync: bool,
 
     // The following fields are used on core 0 only.
-    /// The table version on disk; `on_disk <= writing_version <= table.version`.
+    /// The user table version on disk; `on_disk <= writing_version <= table.version`.
     pub(super) on_disk: u64,
     pub(super) writing_version: u64,
-    /// The version that each other core enforces.
+    /// The user table version that each other core of this node enforces.
     pub(super) core_versions: VecMap<CoreId, u64>,
     /// The table versions of each node that has reported since it was last down.
     pub(super) node_versions: VecMap<NodeId, TableVersions>,
-    /// This node's progress, as last announced to the others.
+    /// This node's user table versions, as last announced to the other nodes.
     pub(super) announced_versions: TableVersions,
     /// The group directory's revision when the user table was last synchronised.
     pub(super) directory_revision: u64,
@@ -38,7 +39,7 @@ pub(crate) struct UserReplicator {
     pub(super) query_retries: u32,
     /// The changes that are in group 0's log and not applied yet.
     pub(super) proposed_changes: PendingProposals<Caller>,
-    /// Changes that were applied, and are answered once they have spread.
+    /// The applied user table changes whose replies wait until enough nodes have the new table.
     pub(super) unsynced_changes: Vec<PendingChange>,
     /// The groups that need not store a change of users before it is answered, because they serve no slots.
     pub(super) exempt_groups: BTreeSet<GroupId>,
@@ -47,9 +48,9 @@ pub(crate) struct UserReplicator {
 /// The versions of the user table that one node has, enforces and has stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TableVersions {
-    /// The version that the node's core 0 has.
+    /// The user table version that the node's core 0 has received.
     pub(super) received: u64,
-    /// The version that all cores of the node enforce.
+    /// The user table version that all cores of the node enforce.
     pub(super) applied: u64,
     pub(super) stored: u64,
 }

@@ -78,7 +78,7 @@ impl AccessControl {
         match self.users_freshness {
             Freshness::Current => {}
             Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(command) => {}
-            _ => self.await_users(cx, state, command)?,
+            _ => self.await_current_users(cx, state, command)?,
         }
         if is_discovery_command(cx, state, command, args) {
             return Ok(());
@@ -92,8 +92,10 @@ impl AccessControl {
         let user = login.user();
         // Permissions may have been revoked since the commands were queued.
         let queued = state.multi.queued.as_ref().filter(|_| command.id == Id::EXEC);
-        let checked = authorize(user, command, &args.iter_from(0).collect::<Vec<_>>())
-            .and_then(|()| queued.map_or(Ok(()), |queued| recheck_calls(user, queued.calls())));
+        let checked =
+            authorize(user, command, &args.iter_from(0).collect::<Vec<_>>()).and_then(|()| {
+                queued.map_or(Ok(()), |queued| recheck_calls(user, queued.key_command_args()))
+            });
         let Err(denial) = checked else { return Ok(()) };
         let (error, event) = (denial.error(user), denial.into_event(user, acl_log_context(state)));
         state.last_command = Some(command);
@@ -102,7 +104,7 @@ impl AccessControl {
     }
 
     /// Delays a command while this node's copy of the ACL users may be stale, and rejects it after a timeout.
-    pub(crate) fn await_users(
+    pub(crate) fn await_current_users(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -153,7 +155,7 @@ impl AccessControl {
             // A throttled login is delayed, because libraries would take any error for a wrong password.
             Err(LoginError::Throttled) => Err(cx.postpone_briefly(state)),
             Err(error) => {
-                self.await_users(cx, state, command)?;
+                self.await_current_users(cx, state, command)?;
                 let object = command.name.to_ascii_uppercase().into_bytes();
                 let (context, user) = (acl_log_context(state), name.to_vec());
                 let event = DenialEvent { reason: DenialReason::Auth, context, object, user };

@@ -17,11 +17,11 @@ use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Operations, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status, encode_close_session, encode_open_session, parse_reply, parse_request,
-    peek_route,
+    peek_id_and_group,
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::permissions::{Violation, authorize, check_call, encode_permissions};
+use super::permissions::{AclViolation, authorize, check_call, encode_permissions};
 
 /// An authenticated native client.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl NativeClient {
     }
 
     /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
-    pub fn refresh(&self, acl: &Acl) -> Option<Self> {
+    pub fn with_current_permissions(&self, acl: &Acl) -> Option<Self> {
         Some(Self::new(acl, acl.refresh_login(&self.login)?, self.address))
     }
 
@@ -80,7 +80,7 @@ impl NativeClient {
         let denials = match request {
             Request::Map { .. } => return Ok(FrameDecision::Allowed),
             _ if self.users_freshness != Freshness::Current => {
-                let route = peek_route(frame)?;
+                let route = peek_id_and_group(frame)?;
                 return Ok(reject_frame(route, Outcome::NotLeader, ReplyBuilder::new()));
             }
             Request::Read(batch) => self.denial_replies(acl, batch.operations(), now),
@@ -88,13 +88,13 @@ impl NativeClient {
             Request::OpenSession { .. } | Request::CloseSession { .. } => None,
         };
         match denials {
-            Some(answers) => Ok(reject_frame(peek_route(frame)?, Outcome::Denied, answers)),
+            Some(answers) => Ok(reject_frame(peek_id_and_group(frame)?, Outcome::Denied, answers)),
             None => self.rewrite_request(request),
         }
     }
 
     /// Encrypts the session IDs in the reactor's replies if the user is restricted.
-    pub fn conceal_sessions(&self, mut replies: Vec<u8>) -> Vec<u8> {
+    pub fn encrypt_session_ids(&self, mut replies: Vec<u8>) -> Vec<u8> {
         let Some(cipher) = &self.cipher else { return replies };
         let frames = AlignedBuf::copy_of(&replies);
         replies.clear();
@@ -116,18 +116,18 @@ impl NativeClient {
         } else if self.login.user().permits(CommandRequest::for_admin(), Some(KeyAccess::READ)) {
             return FrameDecision::Allowed;
         } else {
-            self.log_denial(acl, Violation::denied_command(b"backup"), now);
+            self.log_denial(acl, AclViolation::denied_command(b"backup"), now);
             Outcome::Denied
         };
         reject_frame((backup.request, backup.group), outcome, ReplyBuilder::new())
     }
 
-    fn log_denial(&self, acl: &mut Acl, denial: Violation, now: Time) {
+    fn log_denial(&self, acl: &mut Acl, denial: AclViolation, now: Time) {
         let event = denial.into_event(self.login.user(), "native");
         acl.log.add(event, format!("addr={}", self.address), now);
     }
 
-    /// An answer for each operation, if any of them is denied.
+    /// If the ACL denies any command of a frame, logs the denial and returns a reply for each of its commands.
     fn denial_replies(
         &self,
         acl: &mut Acl,
@@ -147,7 +147,7 @@ impl NativeClient {
         Some(answers)
     }
 
-    /// Rewrites a restricted user's request: decrypts its session ID and sets the owner of its calls.
+    /// Rewrites a restricted user's request: decrypts its session ID, and marks its chunked commands as that user's.
     fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
         let Some(cipher) = &self.cipher else { return Ok(FrameDecision::Allowed) };
         let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_id(cipher));
@@ -192,7 +192,8 @@ fn reject_frame(
     FrameDecision::Refused(reply)
 }
 
-/// Returns the owner ID of a restricted user's staged chunks. It is unique to the user, and equal on every node.
+/// Returns the ID that marks the uploaded chunks of a restricted user's long commands as that user's own. It is unique
+/// to the user, and equal on every node.
 fn owner_id(cipher: &SessionCipher) -> Owner {
     (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()
 }
@@ -226,18 +227,23 @@ fn rebuild_request(
     Ok(builder)
 }
 
-fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Result<(), Violation> {
+fn check_operation(
+    user: &User,
+    owner: Owner,
+    operation: &Operation<'_>,
+) -> Result<(), AclViolation> {
     let args = (operation.kind == OperationKind::Call).then(|| arguments_of(operation.value));
     let Some(args) = args.flatten() else {
         return check_native_command(user, operation.kind.number(), operation.key);
     };
     if let Some(stage) = Stage::read(&args) {
         let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
-        return if is_own { Ok(()) } else { Err(Violation::denied_command(args[0])) };
+        return if is_own { Ok(()) } else { Err(AclViolation::denied_command(args[0])) };
     }
     // Joining or leaving a lock queue needs no permission, because any command may have to wait for a lock.
-    if let Some(envelope::Envelope::Locks(LockCall::QueueCommands(..) | LockCall::LeaveQueue(_))) =
-        envelope::Envelope::read(&args)
+    if let Some(envelope::Envelope::LockRequest(
+        LockCall::QueueCommands(..) | LockCall::LeaveQueue(_),
+    )) = envelope::Envelope::read(&args)
     {
         return Ok(());
     }
@@ -247,8 +253,8 @@ fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Resu
     }
 }
 
-fn check_native_command(user: &User, kind: u8, key: &[u8]) -> Result<(), Violation> {
-    let (command, args, count) =
-        command_of_operation(kind, key).ok_or_else(|| Violation::denied_command(b"(unknown)"))?;
+fn check_native_command(user: &User, kind: u8, key: &[u8]) -> Result<(), AclViolation> {
+    let (command, args, count) = command_of_operation(kind, key)
+        .ok_or_else(|| AclViolation::denied_command(b"(unknown)"))?;
     authorize(user, command, &args[..count])
 }

@@ -19,12 +19,12 @@ const UNSUPPORTED_COMMANDS: &str = "\
     cluster|set-config-epoch cluster|setslot debug failover migrate module|load module|loadex module|unload psync \
     replicaof restore-asking shutdown slaveof";
 
-const CHECK_TOO_SLOW: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
+const ACL_CHECK_TOO_SLOW: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
 
 /// A command that a user may not run.
 #[derive(Debug)]
-pub(crate) struct Violation {
+pub(crate) struct AclViolation {
     reason: DenialReason,
     /// The name of the command, key or channel that was denied.
     denied_name: Vec<u8>,
@@ -49,7 +49,7 @@ pub(crate) fn authorize(
     user: &User,
     command: &'static Command,
     args: &[&[u8]],
-) -> Result<(), Violation> {
+) -> Result<(), AclViolation> {
     if command.has(Flags::NO_AUTH) {
         return Ok(());
     }
@@ -64,15 +64,16 @@ pub(crate) fn authorize(
             None => Ok(()),
         })
         .map_err(|denial| match denial {
-            Denial::Command => Violation::denied_command(command.name.as_bytes()),
-            Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Violation {
+            Denial::Command => AclViolation::denied_command(command.name.as_bytes()),
+            Denial::Unmet(_, need @ Need::AllKeys(pattern)) => AclViolation {
                 pattern_error: Some(sort_pattern_error(args, pattern)),
-                ..Violation::from_unmet_need(need)
+                ..AclViolation::from_missing_permission(need)
             },
-            Denial::Unmet(_, need) => Violation::from_unmet_need(need),
-            Denial::Undecided(need) => {
-                Violation { is_check_too_slow: true, ..Violation::from_unmet_need(need) }
-            }
+            Denial::Unmet(_, need) => AclViolation::from_missing_permission(need),
+            Denial::Undecided(need) => AclViolation {
+                is_check_too_slow: true,
+                ..AclViolation::from_missing_permission(need)
+            },
         })?;
     match args.get(ONCE_INNER_INDEX..) {
         // `SWAPDB` has arguments but no keys, so `check_nested_call` would not accept it as a call.
@@ -87,7 +88,7 @@ pub(crate) fn authorize(
 }
 
 /// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
-pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
+pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     if let Some(Envelope::BlockingWait { call: call @ &[name, ..], .. }) = Envelope::read(args)
         && name != b"BLOCK"
     {
@@ -101,23 +102,23 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
         _ => Command::from_args(args),
     };
     let command = command.filter(|it| !it.keys.is_empty() || it.publishes() || args.len() <= 2);
-    authorize(user, command.ok_or_else(|| Violation::denied_command(args[0]))?, args)
+    authorize(user, command.ok_or_else(|| AclViolation::denied_command(args[0]))?, args)
 }
 
 /// Rechecks the user's permissions for calls that the gateway built earlier, which may have a database prefix.
 pub(crate) fn recheck_calls<'a>(
     user: &User,
     calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
-) -> Result<(), Violation> {
+) -> Result<(), AclViolation> {
     let present = LazyCell::new(|| encode_permissions(user));
     calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
         match Command::by_name(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
-            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Violation::denied_command(b"eval")),
+            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(AclViolation::denied_command(b"eval")),
             Some(Id::CALL_KEYSPACE) => {
                 let command =
-                    Command::named(args[1]).ok_or_else(|| Violation::denied_command(args[1]))?;
+                    Command::named(args[1]).ok_or_else(|| AclViolation::denied_command(args[1]))?;
                 authorize(user, command, &args[1..])
             }
             _ => check_call(user, args),
@@ -152,11 +153,11 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
 }
 
 /// Checks the permissions for an encoded transaction: `EXEC count (key version)* call*`.
-fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
+fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     authorize(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
-    let malformed = || Violation::denied_command(b"exec");
+    let malformed = || AclViolation::denied_command(b"exec");
     let (watched, calls) = parts.ok_or_else(malformed)?;
     check_watched_keys(user, watched)?;
     calls
@@ -164,27 +165,27 @@ fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
         .try_for_each(|call| check_nested_call(user, &arguments_of(call).ok_or_else(malformed)?))
 }
 
-fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
+fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), AclViolation> {
     let mut keys = pairs.iter().step_by(2);
     keys.try_for_each(|key| authorize(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
 /// Checks a call inside `EXEC` or `ONCE`. Commands that hold others do not nest, which bounds the recursion.
-fn check_nested_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
+fn check_nested_call(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     if args[0].eq_ignore_ascii_case(b"BLOCK")
         || [Id::EXEC, Id::ONCE].iter().any(|id| id.command().is_named(args[0]))
     {
-        return Err(Violation::denied_command(args[0]));
+        return Err(AclViolation::denied_command(args[0]));
     }
     check_call(user, args)
 }
 
-impl Violation {
+impl AclViolation {
     pub(super) fn denied_command(name: &[u8]) -> Self {
         Self::new(DenialReason::Command, &name.to_ascii_lowercase())
     }
 
-    fn from_unmet_need(need: Need<'_>) -> Self {
+    fn from_missing_permission(need: Need<'_>) -> Self {
         match need {
             Need::Key(key, _) | Need::AllKeys(key) => Self::new(DenialReason::Key, key),
             Need::Channel(name) | Need::Channels(name) => Self::new(DenialReason::Channel, name),
@@ -198,7 +199,7 @@ impl Violation {
     /// The reason for the refusal, as `ACL DRYRUN` gives it.
     pub(crate) fn explanation(&self, user: &User) -> String {
         if self.is_check_too_slow {
-            return CHECK_TOO_SLOW.to_owned();
+            return ACL_CHECK_TOO_SLOW.to_owned();
         }
         let [name, object] = [user.name(), &self.denied_name].map(String::from_utf8_lossy);
         let verb = if self.reason == DenialReason::Command { "run" } else { "access" };

@@ -24,10 +24,10 @@ impl PopDelivery {
         pending: Pending,
     ) {
         if state.input.has_ended
-            && !state.blocking.has_sent_probe
+            && !state.blocking.has_sent_probe_byte
             && !popped.undo_calls().is_empty()
         {
-            state.blocking.has_sent_probe = true;
+            state.blocking.has_sent_probe_byte = true;
             state.replies.out.push(b'*');
             cx.outbox.to_flush.push(state.id);
             return self.half_close_probes.push_back((cx.now + TCP_RESET_WAIT, popped, pending));
@@ -95,6 +95,6 @@ fn deliver_popped(
 /// Lets the group forget a reply that has reached its client.
 pub(crate) fn release_wait_record(cx: &mut Context, popped: &PopReply) {
     if popped.is_recorded {
-        cx.send_unawaited(popped.wait.slot, &popped.wait.step_call("CANCEL"));
+        cx.fire_and_forget(popped.wait.slot, &popped.wait.encode_block_step("CANCEL"));
     }
 }

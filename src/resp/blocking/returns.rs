@@ -14,14 +14,14 @@ use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
 use super::state::{PopDelivery, PushBack, PushBackAction, PushBackStep};
-use crate::connection::{Pending, PopReply, WaitStep};
+use crate::connection::{Pending, PopReply, WaitOutcome};
 use crate::context::Context;
 use crate::protocol::Rope;
 
-/// How long the gateway waits for the outcome of a wait's step, and tries to push popped elements back.
+/// How long the gateway waits for a blocking command's request to be answered, and tries to push elements back.
 pub(crate) const PUSH_BACK_TIMEOUT: Micros = Micros::from_secs(600);
 
-/// The backoff after a rejected step.
+/// The backoff after a group rejects a request to push popped elements back.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(500, 4_000);
 
 impl PopDelivery {
@@ -39,7 +39,7 @@ impl PopDelivery {
         cx: &mut Context,
         ticket: usize,
         mut it: PushBack,
-        progress: WaitStep,
+        progress: WaitOutcome,
     ) {
         cx.calls.client.hurry(ticket as u64, false);
         match it.advance(progress) {
@@ -74,10 +74,10 @@ impl PopDelivery {
                 (*slot, call)
             }
             (PushBackStep::PlainPush, Some(push)) => push.clone(),
-            (PushBackStep::Return, _) => (wait.slot, wait.step_call("RETURN").into()),
-            _ => (wait.slot, wait.step_call("CANCEL").into()),
+            (PushBackStep::Return, _) => (wait.slot, wait.encode_block_step("RETURN").into()),
+            _ => (wait.slot, wait.encode_block_step("CANCEL").into()),
         };
-        // Submission fails only if the wait's keys nearly fill a call, in which case the group has rejected the wait too.
+        // This fails only if the blocking command's keys nearly fill a request, so that the group has rejected it too.
         let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
         cx.put_in_flight(ticket, it.pending);
         self.push_backs.insert(ticket, it);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{Slot, Time};
 use sunstar_client::Rejection;
 
-use crate::connection::{Pending, PopReply, WaitStep};
+use crate::connection::{Pending, PopReply, WaitOutcome};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::Rope;
 
@@ -14,9 +14,9 @@ use crate::protocol::Rope;
 pub(crate) struct PopDelivery {
     /// Replies whose first byte was sent to test a half-closed client, each with the time to send the rest; earliest first.
     pub(super) half_close_probes: VecDeque<(Time, PopReply, Pending)>,
-    /// The push-backs of popped elements that have a step in flight, by the step's ticket.
+    /// The popped elements being pushed back for disconnected clients, by the ticket of the request in flight.
     pub(crate) push_backs: BTreeMap<usize, PushBack>,
-    /// The push-backs whose step was rejected, each with its retry time, earliest first.
+    /// The popped elements that a group refused to take back, each with its retry time, earliest first.
     pub(super) push_back_retries: VecDeque<(Time, PushBack)>,
 }
 
@@ -42,8 +42,8 @@ pub(crate) struct PushBack {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PushBackStep {
-    /// The blocking command's own step, sent before the client disconnected.
-    OriginalStep,
+    /// The blocking command's own request, sent before the client disconnected, is still in flight.
+    PopInFlight,
     Return,
     Cancel,
     Push,
@@ -59,10 +59,10 @@ pub(crate) enum PushBackAction {
 
 impl PushBack {
     pub(super) const fn new(reply: PopReply, pending: Pending, started_at: Time) -> Self {
-        Self { reply, pending, step: PushBackStep::OriginalStep, calls: Vec::new(), started_at }
+        Self { reply, pending, step: PushBackStep::PopInFlight, calls: Vec::new(), started_at }
     }
 
-    /// Chooses the first step, and returns whether there is one.
+    /// Chooses the first request for pushing the popped elements back, and returns whether any is needed.
     pub(super) fn begin(&mut self) -> bool {
         if is_planted(PlantedBug::PoppedForNobody) {
             self.step = PushBackStep::Cancel;
@@ -74,29 +74,29 @@ impl PushBack {
         self.reply.is_recorded || !self.calls.is_empty()
     }
 
-    pub(super) fn advance(&mut self, progress: WaitStep) -> PushBackAction {
-        let has_prefix = |text: &[u8]| matches!(&progress, WaitStep::Replied { reply, .. } if reply.starts_with(text));
+    pub(super) fn advance(&mut self, progress: WaitOutcome) -> PushBackAction {
+        let has_prefix = |text: &[u8]| matches!(&progress, WaitOutcome::Replied { reply, .. } if reply.starts_with(text));
         let (is_older, is_full, is_error) =
             (has_prefix(b"-ERR syntax"), has_prefix(b"-OOM"), has_prefix(b"-"));
         let popped = &mut self.reply;
         match (self.step, progress) {
-            (PushBackStep::OriginalStep, WaitStep::Waiting | WaitStep::UnknownOutcome) => {
+            (PushBackStep::PopInFlight, WaitOutcome::Waiting | WaitOutcome::UnknownOutcome) => {
                 popped.is_recorded = true;
             }
-            (PushBackStep::OriginalStep, WaitStep::Rejected(_)) => {}
-            // An older leader that is out of memory rejects `RETURN`, because it does not know that step.
-            (PushBackStep::Return, WaitStep::Rejected(Rejection::MemoryFull)) => {
+            (PushBackStep::PopInFlight, WaitOutcome::Rejected(_)) => {}
+            // A leader of an older release does not know the push-back request `RETURN`, and rejects it if memory is full.
+            (PushBackStep::Return, WaitOutcome::Rejected(Rejection::MemoryFull)) => {
                 return self.switch_step(PushBackStep::Cancel);
             }
             (PushBackStep::Return, _) if is_older => return self.switch_step(PushBackStep::Cancel),
             (PushBackStep::Push, _) if is_older => {
                 return self.switch_step(PushBackStep::PlainPush);
             }
-            (_, WaitStep::Rejected(_)) => return PushBackAction::Retry,
-            (step, _) if is_full && step != PushBackStep::OriginalStep => {
+            (_, WaitOutcome::Rejected(_)) => return PushBackAction::Retry,
+            (step, _) if is_full && step != PushBackStep::PopInFlight => {
                 return PushBackAction::Retry;
             }
-            (PushBackStep::Push | PushBackStep::PlainPush, WaitStep::Replied { .. })
+            (PushBackStep::Push | PushBackStep::PlainPush, WaitOutcome::Replied { .. })
                 if !is_error =>
             {
                 self.calls.pop();
@@ -106,15 +106,16 @@ impl PushBack {
                     PushBackAction::SendStep
                 };
             }
-            (PushBackStep::Push | PushBackStep::PlainPush, _) | (_, WaitStep::UnknownOutcome) => {
+            (PushBackStep::Push | PushBackStep::PlainPush, _)
+            | (_, WaitOutcome::UnknownOutcome) => {
                 return PushBackAction::Failed;
             }
-            (_, WaitStep::Replied { reply, is_recorded }) => {
-                (popped.reply, popped.is_recorded) = (reply, is_recorded);
+            (_, WaitOutcome::Replied { reply, is_stored_in_group }) => {
+                (popped.reply, popped.is_recorded) = (reply, is_stored_in_group);
             }
-            // The group's record of the reply has expired, so the gateway holds the only copy.
-            (_, WaitStep::RecordMissing) => popped.is_recorded = false,
-            (_, WaitStep::Cancelled | WaitStep::Waiting) => return PushBackAction::Done,
+            // The group's stored copy of the pop's reply has expired, so only the gateway still has the popped elements.
+            (_, WaitOutcome::RecordMissing) => popped.is_recorded = false,
+            (_, WaitOutcome::Cancelled | WaitOutcome::Waiting) => return PushBackAction::Done,
         }
         if self.begin() { PushBackAction::SendStep } else { PushBackAction::Done }
     }

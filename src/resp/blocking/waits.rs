@@ -21,13 +21,13 @@ use super::pop_delivery::release_wait_record;
 use super::state::{PopDelivery, PushBack};
 use crate::connection::{
     BlockedCommand, CancelReason, Connection, CrossGroupWait, GroupWait, OUTAGE_WAIT_MAX, Pending,
-    PopReply, ReplyMode, ReplyShape, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitStep,
+    PopReply, ReplyMode, ReplyShape, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitOutcome,
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
 use crate::protocol::{Failure, Rope, SHUTDOWN_ERROR, Verdict, write_encoded};
 use crate::stats::Timing;
-use crate::tracking::Tracker;
+use crate::tracking::KeyTracker;
 
 /// Submits a blocking command that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
 /// `may_split`: the gateway takes the wait over if its keys move to different groups.
@@ -47,7 +47,7 @@ pub(crate) fn submit_blocking(
     begin_wait(cx, state, command, wait, may_split, None)
 }
 
-/// Like [`submit_blocking`], but queues a client that waits on several groups on one of its keys. `call` pops from that key.
+/// Like [`submit_blocking`], for a client blocked on several groups: joins one key's wait queue. `call` pops that key.
 pub(crate) fn wait_in_key_queue(
     cx: &mut Context,
     state: &mut Connection,
@@ -67,32 +67,32 @@ fn begin_wait(
     state: &mut Connection,
     command: &'static Command,
     wait: GroupWait,
-    may_split: bool,
-    join_request: Option<Vec<u8>>,
+    may_move_to_gateway: bool,
+    queue_join_request: Option<Vec<u8>>,
 ) -> Verdict {
-    let cancel = cx.is_stopping.then_some(CancelReason::Stopping);
+    let cancel_reason = cx.is_stopping.then_some(CancelReason::Stopping);
     let mut blocked = BlockedCommand {
         wait,
         step_ticket: 0,
         has_waited: false,
         oom_rejections: 0,
-        cancel,
-        may_split,
-        join_request,
+        cancel_reason,
+        may_move_to_gateway,
+        queue_join_request,
     };
-    if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
+    if let Err(error) = submit_wait_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
     let pending = state.begin_call(command, AccessMode::Exclusive.into(), ReplyShape::Ok, cx.now);
     cx.put_in_flight(blocked.step_ticket, pending);
-    state.blocking.in_group = Some(Box::new(blocked));
+    state.blocking.single_group = Some(Box::new(blocked));
     Verdict::InFlight
 }
 
-/// Creates a wait for this call, with a new ID.
+/// Creates the `GroupWait` for the encoded blocking command `call`, with a new wait ID.
 pub(crate) fn new_wait(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> GroupWait {
-    // Reuse the ID prefix of the client's cross-group wait, so that this pop may take the elements reserved for that wait.
-    let name = state.blocking.cross_group.as_ref().and_then(|it| it.id_and_rank.as_ref());
+    // If the client is blocked on several groups, reuse its ID prefix, so this pop may take elements reserved for it.
+    let name = state.blocking.cross_group.as_ref().and_then(|it| it.id_and_start_time.as_ref());
     let id = match name {
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
         None => new_wait_id(cx, state),
@@ -104,8 +104,9 @@ pub(crate) fn new_wait_id(cx: &mut Context, state: &Connection) -> String {
     format!("{:.16}-{:x}-{:x}", cx.settings.run_id, state.client.id, cx.random.u64(..))
 }
 
-/// Submits a wait's next step. `has_ended`: the client's input has ended, so it may pop an element but not wait for one.
-fn submit_step(
+/// Submits a blocking command's next request to its group. `has_ended`: the client's input has ended, so it may pop an
+/// element but not wait for one.
+fn submit_wait_step(
     cx: &mut Context,
     blocked: &mut BlockedCommand,
     has_ended: bool,
@@ -113,7 +114,7 @@ fn submit_step(
     let (call, slot) = (blocked.next_call(), blocked.wait.slot);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     blocked.step_ticket = cx.submit(native, Some(slot))?;
-    cx.calls.client.hurry(blocked.step_ticket as u64, has_ended || blocked.cancel.is_some());
+    cx.calls.client.hurry(blocked.step_ticket as u64, has_ended || blocked.cancel_reason.is_some());
     Ok(())
 }
 
@@ -122,39 +123,41 @@ impl PopDelivery {
     pub(crate) fn advance_blocked(
         &mut self,
         cx: &mut Context,
-        tracker: &mut Tracker,
+        tracker: &mut KeyTracker,
         pending: Pending,
-        mut progress: WaitStep,
+        mut progress: WaitOutcome,
     ) {
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
-        let mut blocked = state.blocking.in_group.take().expect("the step is its own");
+        let mut blocked = state.blocking.single_group.take().expect("the step is its own");
         cx.calls.client.hurry(blocked.step_ticket as u64, false);
         if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_waited) {
-            submit_step(cx, &mut blocked, state.input.has_ended)
+            submit_wait_step(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
             cx.put_in_flight(blocked.step_ticket, pending);
-            state.blocking.in_group = Some(blocked);
+            state.blocking.single_group = Some(blocked);
             // The end of the client's input is noticed only if its socket is read.
             cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
         if blocked.is_queue_join_rejected(&progress) {
-            progress =
-                WaitStep::Replied { reply: TIMEOUT_REPLY.to_vec().into(), is_recorded: false };
+            progress = WaitOutcome::Replied {
+                reply: TIMEOUT_REPLY.to_vec().into(),
+                is_stored_in_group: false,
+            };
         }
-        if let WaitStep::Replied { reply, is_recorded } = &progress
-            && let Some(request) = blocked.takeover_request(reply)
+        if let WaitOutcome::Replied { reply, is_stored_in_group: is_recorded } = &progress
+            && let Some(request) = blocked.request_for_gateway_wait(reply)
         {
             restart_wait(&mut state, &pending, &request, blocked.has_waited);
             let (reply, is_recorded) = (reply.clone(), *is_recorded);
             release_wait_record(cx, &PopReply { wait: blocked.wait, reply, is_recorded });
             return resume_connection(cx, tracker, state);
         }
-        // Time spent waiting is neither latency nor idleness.
+        // The time that a client was blocked counts neither as command latency nor towards its idle timeout.
         let is_immediate = matches!(
             progress,
-            WaitStep::Replied { is_recorded: false, .. } | WaitStep::Rejected(_)
+            WaitOutcome::Replied { is_stored_in_group: false, .. } | WaitOutcome::Rejected(_)
         );
         let elapsed =
             cx.now.since(if is_immediate && !blocked.has_waited { pending.start } else { cx.now });
@@ -171,7 +174,7 @@ impl PopDelivery {
     pub(crate) fn handle_popped(
         &mut self,
         cx: &mut Context,
-        tracker: &mut Tracker,
+        tracker: &mut KeyTracker,
         popped: PopReply,
         step: Pending,
     ) {
@@ -197,28 +200,31 @@ impl PopDelivery {
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
-        BlockedCommand { wait, has_waited, cancel, .. }: BlockedCommand,
-        progress: WaitStep,
+        BlockedCommand { wait, has_waited, cancel_reason, .. }: BlockedCommand,
+        progress: WaitOutcome,
     ) {
         let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
-        let error = match (progress, cancel) {
-            (WaitStep::Replied { reply, is_recorded }, _) => {
-                (popped.reply, popped.is_recorded) = (reply, is_recorded);
+        let error = match (progress, cancel_reason) {
+            (WaitOutcome::Replied { reply, is_stored_in_group }, _) => {
+                (popped.reply, popped.is_recorded) = (reply, is_stored_in_group);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
-            (WaitStep::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
+            (WaitOutcome::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
-            (WaitStep::Rejected(_), _) if has_waited => {
+            (WaitOutcome::Rejected(_), _) if has_waited => {
                 return self.abort_wait(cx, state, pending, popped);
             }
-            (WaitStep::Waiting | WaitStep::UnknownOutcome | WaitStep::RecordMissing, _) => {
+            (
+                WaitOutcome::Waiting | WaitOutcome::UnknownOutcome | WaitOutcome::RecordMissing,
+                _,
+            ) => {
                 return self.abort_wait(cx, state, pending, popped);
             }
             (_, Some(CancelReason::Stopping) | None) => cx
                 .redirect(state, popped.wait.slot, AccessMode::Write)
                 .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
-            (_, Some(cancel)) => cancel.error().map(str::to_owned),
+            (_, Some(cancel_reason)) => cancel_reason.error().map(str::to_owned),
         };
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = true;
@@ -271,7 +277,7 @@ impl PopDelivery {
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
-        let Some(ticket) = state.blocking.in_group.as_ref().map(|it| it.step_ticket) else {
+        let Some(ticket) = state.blocking.single_group.as_ref().map(|it| it.step_ticket) else {
             return;
         };
         let awaits_element = state.awaits_element();
@@ -284,20 +290,20 @@ impl PopDelivery {
     /// Closes a connection without a reply to its blocking command, if it has one.
     pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         if let Some(blocked) =
-            cx.connections.get(connection).and_then(|it| it.blocking.in_group.as_ref())
+            cx.connections.get(connection).and_then(|it| it.blocking.single_group.as_ref())
         {
             let is_withdrawn = cx.calls.client.withdraw(blocked.step_ticket as u64);
             self.detach_wait(cx, connection, is_withdrawn);
         }
     }
 
-    /// Detaches a wait from its closing connection, so that any popped elements are pushed back. `is_withdrawn`: no
-    /// step is in flight, so the next one is sent before any later push.
+    /// Detaches a blocking command from its closing connection, so that any popped elements are pushed back.
+    /// `is_withdrawn`: it has no request in flight, so its next one is sent before any later push.
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
         let end = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
         let BlockedCommand { wait, step_ticket, has_waited, .. } =
-            *state.blocking.in_group.take().expect("it waits");
+            *state.blocking.single_group.take().expect("it waits");
         let pending = cx.calls.pending[step_ticket].expect("it has a step");
         state.complete(pending.index, true, |_| {});
         state.is_closing = true;
@@ -317,10 +323,10 @@ impl PopDelivery {
         }
     }
 
-    /// Abandons the waits that an outage has kept far beyond their timeouts, or beyond the end of their clients' input.
+    /// Abandons blocking commands that an outage has kept far past their timeouts, or past their clients' half-close.
     pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
         let is_overdue = |state: &&Connection| {
-            let Some(blocked) = &state.blocking.in_group else { return false };
+            let Some(blocked) = &state.blocking.single_group else { return false };
             let waited = cx.now.since(wait_start(cx, blocked));
             let overtime = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.command_timeout
@@ -357,7 +363,7 @@ fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_w
 }
 
 /// Returns a connection to the table and resumes it, after its blocking command has completed.
-fn resume_connection(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
+fn resume_connection(cx: &mut Context, tracker: &mut KeyTracker, state: Box<Connection>) {
     let (connection, is_probed) = (state.id, state.batch.in_flight > 0);
     cx.connections.put_back(state);
     if is_probed {
@@ -376,9 +382,11 @@ pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, cancel: Cancel
         (wait.cancel_reason, is_unblocked) = (Some(cancel), true);
         cx.outbox.runnable.push_back(connection);
     }
-    let blocked = state.blocking.in_group.as_mut();
-    let Some(blocked) = blocked.filter(|it| it.cancel.is_none()) else { return is_unblocked };
-    blocked.cancel = Some(cancel);
+    let blocked = state.blocking.single_group.as_mut();
+    let Some(blocked) = blocked.filter(|it| it.cancel_reason.is_none()) else {
+        return is_unblocked;
+    };
+    blocked.cancel_reason = Some(cancel);
     cx.calls.client.hurry(blocked.step_ticket as u64, true);
     true
 }

@@ -31,7 +31,7 @@ pub(super) fn set_user(gateway: &mut Gateway, state: &mut Connection, args: Args
 }
 
 pub(super) fn del_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    edit_users(gateway, state, Edit::Delete(args.iter_from(2).map(Vec::from).collect()))
+    edit_users(gateway, state, Edit::DeleteUsers(args.iter_from(2).map(Vec::from).collect()))
 }
 
 pub(super) fn acl_load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -78,7 +78,7 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
     let Some(name) = args.get(2) else {
         return Ok(state.reply(|writer| writer.texts(Categories::all().names())));
     };
-    let category = Categories::named(name)
+    let category = Categories::parse(name)
         .ok_or_else(|| format!("ERR Unknown category '{}'", args.text(2)))?;
     let shown = Command::all_with_subcommands().filter(|it| it.categories().contains(category));
     Ok(state.reply(|writer| writer.texts(shown.map(|it| it.name))))
@@ -114,8 +114,8 @@ pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 /// Submits an edit of the cluster's users, and replies once it has taken effect.
 pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
-    gateway.acl.await_users(&mut gateway.cx, state, state.command())?;
-    let counts = matches!(edit, Edit::Delete(_));
+    gateway.acl.await_current_users(&mut gateway.cx, state, state.command())?;
+    let counts = matches!(edit, Edit::DeleteUsers(_));
     let query = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
     Ok(gateway.query_all_cores(state, query, move |_, parts, writer| match &parts[0] {
         CoreReply::UsersEdited(Err(error)) => writer.error(error),

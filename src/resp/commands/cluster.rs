@@ -16,7 +16,7 @@ use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::node::View;
+use crate::node::TopologyView;
 use crate::protocol::{Args, CLUSTER_DISABLED, Verdict, WriteFields};
 
 /// The error of a node that has just started. Clients would trust a partial slot map, but try another node after an error.
@@ -27,7 +27,7 @@ const INCOMPLETE_MAP: &str =
 fn cluster_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
-    write: impl FnOnce(&View, &mut Writer<'_>),
+    write: impl FnOnce(&TopologyView, &mut Writer<'_>),
 ) -> Verdict {
     if state.mode().proxies() {
         return state.fail(CLUSTER_DISABLED);
@@ -92,7 +92,7 @@ struct Shards {
     masters: BTreeMap<NodeId, usize>,
 }
 
-impl View {
+impl TopologyView {
     /// Returns the slot ranges of each node that serves any, with adjacent ranges merged.
     fn slots_by_node(&self) -> BTreeMap<NodeId, SlotRanges> {
         let mut nodes = BTreeMap::<_, SlotRanges>::new();
@@ -125,7 +125,7 @@ impl View {
     }
 
     /// Returns a group's master, then its members that are master of no shard. Nodes without a Redis address are skipped.
-    fn shown_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
+    fn advertised_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
         let primary = self.master_of(group);
         let info = self.map.group(group);
         let members = self.members(group);
@@ -149,7 +149,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     cluster_reply(gateway, state, |view, writer| {
         let shards = view.shards();
         writer.list(view.map.ranges(), |(first, last, group), writer| {
-            let nodes = view.shown_members(group, &shards);
+            let nodes = view.advertised_members(group, &shards);
             writer.array(2 + nodes.len());
             writer.integer(i64::from(first));
             writer.integer(i64::from(last));
@@ -176,14 +176,20 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
             let bounds = runs.iter().copied().flat_map(<[u16; 2]>::from);
             writer.map(2);
             writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
-            writer.field("nodes").list(view.shown_members(group, &shards), |node, writer| {
+            writer.field("nodes").list(view.advertised_members(group, &shards), |node, writer| {
                 shard_node(view, group, node, listener, writer);
             });
         });
     })
 }
 
-fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer: &mut Writer<'_>) {
+fn shard_node(
+    view: &TopologyView,
+    group: GroupId,
+    node: NodeId,
+    listener: usize,
+    writer: &mut Writer<'_>,
+) {
     let (host, port) = view.address(node, listener).expect("filtered");
     let leads = view.master_of(group) == Some(node);
     writer.map(7);
@@ -207,7 +213,7 @@ pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     })
 }
 
-fn node_line(view: &View, node: NodeId, runs: SlotRanges, listener: usize) -> String {
+fn node_line(view: &TopologyView, node: NodeId, runs: SlotRanges, listener: usize) -> String {
     let myself = if node == view.node { "myself," } else { "" };
     let (flags, link) =
         if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };

@@ -7,12 +7,12 @@ use sunstar_wire::pubsub::{Batch, PubSubReply, Request};
 use sunstar_wire::resp::RequestParser;
 
 use super::client_list::serve_client_query;
-use super::script_kill::serve_kill;
+use super::script_kill::serve_script_kill;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 use crate::protocol::{Args, IN_PLACE_LIMITS, encode_request};
-use crate::pubsub::BatchLimits;
+use crate::pubsub::FanoutBudget;
 
 /// Answers each request of a batch from the broker. `stats` returns this core's current statistics.
 pub(crate) fn serve_broker_batch(
@@ -20,7 +20,7 @@ pub(crate) fn serve_broker_batch(
     batch: &Batch,
     stats: &dyn Fn() -> NodeStats,
 ) -> Vec<PubSubReply> {
-    let mut left = BatchLimits::new(&gateway.cx);
+    let mut left = FanoutBudget::new(&gateway.cx);
     let answers = batch.requests().map(|request| match request {
         Request::Command(caller, command) => execute_forwarded(gateway, caller, command, stats),
         _ => gateway.pubsub.serve_broker_request(&mut gateway.cx, request, &mut left),
@@ -43,7 +43,7 @@ fn execute_forwarded(
     } else if args.is_word(0, "client") {
         serve_client_query(gateway, caller, args)
     } else if args.is_word(0, "script") {
-        serve_kill(gateway, caller, args)
+        serve_script_kill(gateway, caller, args)
     } else if args.is_word(0, "info") {
         let names = [encode_key_counts(&gateway.cx, &stats())].into();
         PubSubReply { names, ..PubSubReply::default() }
@@ -91,7 +91,7 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
 fn encode_key_counts(cx: &Context, stats: &NodeStats) -> Vec<u8> {
     let origin = [cx.view.node.0, cx.settings.core.into()];
     let totals = [stats.keys, stats.expiring_keys, stats.ttl_sum_ms];
-    let databases = stats.databases.into_iter().flat_map(<[u64; 2]>::from);
+    let databases = stats.keys_by_database.into_iter().flat_map(<[u64; 2]>::from);
     origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
 }
 
@@ -102,9 +102,9 @@ pub(super) fn sum_key_counts(answer: &PubSubReply) -> NodeStats {
         let mut numbers = name.as_chunks().0.iter().skip(2).map(|it| u64::from_le_bytes(*it));
         let mut next = || numbers.next().unwrap_or(0);
         let (keys, expiring_keys, ttl_sum_ms) = (next(), next(), next());
-        let databases = std::array::from_fn(|_| (next(), next()));
+        let keys_by_database = std::array::from_fn(|_| (next(), next()));
         let rest = NodeStats::default();
-        sum.add(&NodeStats { keys, expiring_keys, databases, ttl_sum_ms, ..rest });
+        sum.add(&NodeStats { keys, expiring_keys, keys_by_database, ttl_sum_ms, ..rest });
     }
     sum
 }

@@ -46,7 +46,7 @@ fn describe_command(command: &'static Command, writer: &mut Writer<'_>) {
     for number in key_range(&specs) {
         writer.integer(number.into());
     }
-    writer.flags(command.categories().tags());
+    writer.flags(command.categories().prefixed_names());
     writer.text_set(&command.tips.iter().map(|tip| tip.0).collect::<Vec<_>>());
     write_key_specs(&specs, command.key_notes, writer);
     if !command.is_container() {
@@ -141,7 +141,7 @@ pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
     } else if is_filtered_by("module") {
         Vec::new()
     } else if is_filtered_by("aclcat") {
-        let category = Categories::named(args.at(4)).unwrap_or_default();
+        let category = Categories::parse(args.at(4)).unwrap_or_default();
         all.filter(|command| command.categories().intersects(category)).collect()
     } else if is_filtered_by("pattern") {
         patterns::filter_by_patterns([args.at(4)], all, |command| command.name)?

@@ -6,7 +6,7 @@
 use sunstar_acl::{DEFAULT_USER, Edit};
 use sunstar_base::Time;
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS};
-use sunstar_wire::pubsub::Notifications;
+use sunstar_wire::pubsub::KeyspaceEventsConfig;
 use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
@@ -14,7 +14,7 @@ use super::config_table::{ConfigChanges, Setting, by_name, invalid_settings, set
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::node::{ChangeStamp, LOG_LEVELS, Listener, Parameter, ParameterChange};
+use crate::node::{ChangeTime, LOG_LEVELS, Listener, Parameter, ParameterChange};
 use crate::protocol::{Args, Handled, SYNTAX_ERROR, WriteFields, patterns};
 use crate::pubsub::parse_event_classes;
 
@@ -97,14 +97,14 @@ fn set_without_storing(
 }
 
 fn set_query(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
-    let stamp = new_change_stamp(gateway);
+    let stamp = new_change_time(gateway);
     let assign = |(parameter, value)| ParameterChange { parameter, value, stamp, is_local };
     CoreQuery::SetConfig(parameters.into_iter().map(assign).collect())
 }
 
 /// Returns the timestamp for a setting that changes now. It is always later than that of the startup values.
-fn new_change_stamp(gateway: &Gateway) -> ChangeStamp {
-    ChangeStamp(gateway.cx.now.max(Time(1)), gateway.cx.settings.core)
+fn new_change_time(gateway: &Gateway) -> ChangeTime {
+    ChangeTime(gateway.cx.now.max(Time(1)), gateway.cx.settings.core)
 }
 
 /// `CONFIG SET requirepass`, which sets the default user's only password.
@@ -177,7 +177,7 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
         usable.set(name, value);
     }
     let (before, stamp) =
-        (std::mem::replace(&mut gateway.cx.stored, usable.clone()), new_change_stamp(gateway));
+        (std::mem::replace(&mut gateway.cx.stored, usable.clone()), new_change_time(gateway));
     for (name, kind) in settings() {
         let text = usable.get(name).filter(|&text| before.get(name) != Some(text));
         for (parameter, value) in text.and_then(|it| kind.parameters(it).ok()).unwrap_or_default() {
@@ -186,7 +186,7 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
         }
     }
     let events = &mut gateway.pubsub.notifications;
-    *events = Notifications::from_settings(version, stored).unwrap_or_default().max(*events);
+    *events = KeyspaceEventsConfig::from_settings(version, stored).unwrap_or_default().max(*events);
 }
 
 impl Gateway {
@@ -225,12 +225,12 @@ impl Gateway {
 
     /// Returns the settings that were made before the cluster supported storing them, and that should be stored now.
     pub fn unstored_settings(&self) -> Option<ClusterSettings> {
-        let Notifications { classes, to_all_nodes, .. } = self.pubsub.notifications;
+        let KeyspaceEventsConfig { classes, to_all_nodes, .. } = self.pubsub.notifications;
         if classes == 0 || !stores_settings(self) || self.cx.stored.get(KEYSPACE_EVENTS).is_some() {
             return None;
         }
         let mut changes = ConfigChanges::default();
-        changes.add_events(classes, to_all_nodes);
+        changes.add_keyspace_events(classes, to_all_nodes);
         Some(changes.cluster_settings)
     }
 }

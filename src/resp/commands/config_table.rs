@@ -5,9 +5,9 @@ use sunstar_base::eviction::{Eviction, POLICIES};
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::SettingKind::{
-    Cluster, Fixed, KeyspaceEvents, MaxMemory, MinReplicas, Node, OutputLimits,
+    ClusterWide, Fixed, KeyspaceEvents, MaxMemory, MinReplicas, Node, OutputLimits,
 };
-use self::ValueType::{Bytes, Choice, Names, Number, NumberPairs, Policy, YesNo};
+use self::ValueType::{Bytes, Choice, EvictionPolicy, Names, Number, NumberPairs, YesNo};
 use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
 use super::sentinel::DEFAULT_MASTER_NAME;
 use crate::gateway::Gateway;
@@ -33,8 +33,8 @@ pub(super) enum SettingKind {
     Node(Parameter, ValueType),
     /// `client-output-buffer-limit`, which is node-local.
     OutputLimits,
-    /// The cluster stores the setting. The text is its default.
-    Cluster(ValueType, &'static str),
+    /// A cluster-wide setting, with its value type and its default value.
+    ClusterWide(ValueType, &'static str),
     /// `maxmemory`, which the cluster stores. By default it is the node's `--memory`.
     MaxMemory,
     /// `min-replicas-to-write`, which the cluster stores. It cannot exceed the number of followers in a write quorum.
@@ -51,7 +51,7 @@ pub(super) enum ValueType {
     Bytes(i64, i64),
     YesNo,
     Choice(&'static [&'static str]),
-    Policy,
+    EvictionPolicy,
     /// The value is pairs of numbers, as for `save`.
     NumberPairs,
     /// The value is one or more words.
@@ -69,13 +69,16 @@ const NON_NEGATIVE_NUMBER: ValueType = Number(0, i64::MAX);
 
 /// The settings that have an effect here, by name.
 const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
-    (PUBSUB_DEFAULT_SETTING, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
+    (
+        PUBSUB_DEFAULT_SETTING,
+        ClusterWide(Choice(&["allchannels", "resetchannels"]), "resetchannels"),
+    ),
     ("acllog-max-len", Node(Parameter::AclLogMax, NON_NEGATIVE_NUMBER)),
     // Every write is in the log of most replicas, durably, before it is answered.
     ("appendfsync", Fixed(|_, _| "always".to_owned())),
     ("appendonly", Fixed(|_, _| "yes".to_owned())),
     ("bind", Fixed(|_, listener| listener.ip.to_string())),
-    (BUSY_THRESHOLD, Cluster(NON_NEGATIVE_NUMBER, BUSY_THRESHOLD_MS)),
+    (BUSY_THRESHOLD, ClusterWide(NON_NEGATIVE_NUMBER, BUSY_THRESHOLD_MS)),
     ("client-output-buffer-limit", OutputLimits),
     (
         "client-query-buffer-limit",
@@ -86,16 +89,16 @@ const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
     ("databases", Fixed(|_, _| sunstar_base::limits::DATABASES.to_string())),
     ("dir", Fixed(|gateway, _| gateway.cx.settings.directory.clone())),
     ("io-threads", Fixed(|gateway, _| gateway.cx.settings.smp.to_string())),
-    ("latency-monitor-threshold", Node(Parameter::LatencyMillis, NON_NEGATIVE_NUMBER)),
+    ("latency-monitor-threshold", Node(Parameter::LatencyThresholdMs, NON_NEGATIVE_NUMBER)),
     ("latency-tracking", Node(Parameter::LatencyTracking, YesNo)),
-    ("lfu-decay-time", Cluster(Number(0, INT_MAX), "1")),
-    ("lfu-log-factor", Cluster(Number(0, INT_MAX), "10")),
+    ("lfu-decay-time", ClusterWide(Number(0, INT_MAX), "1")),
+    ("lfu-log-factor", ClusterWide(Number(0, INT_MAX), "10")),
     ("loglevel", Node(Parameter::LogLevel, Choice(&LOG_LEVELS))),
     ("maxclients", Node(Parameter::ClientsMax, Number(1, 4_294_967_295))),
     ("maxmemory", MaxMemory),
     ("maxmemory-clients", Fixed(|_, _| "0".to_owned())),
-    ("maxmemory-policy", Cluster(Policy, "noeviction")),
-    ("maxmemory-samples", Cluster(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
+    ("maxmemory-policy", ClusterWide(EvictionPolicy, "noeviction")),
+    ("maxmemory-samples", ClusterWide(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
     ("min-replicas-to-write", MinReplicas),
     (KEYSPACE_EVENTS, KeyspaceEvents),
     ("port", Fixed(|_, listener| listener.port.to_string())),
@@ -103,9 +106,9 @@ const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
     ("proto-max-bulk-len", Node(Parameter::ArgumentBytesMax, Bytes(SIZE_LIMIT_MIN, BULK_LEN_MAX))),
     ("replicaof", Fixed(|_, _| String::new())),
     ("requirepass", Fixed(|_, _| String::new())),
-    (MASTER_NAMES_SETTING, Cluster(Names, DEFAULT_MASTER_NAME)),
-    (REPLICA_ROLE_SETTING, Cluster(YesNo, "no")),
-    (NO_PASSWORD_SETTING, Cluster(YesNo, "no")),
+    (MASTER_NAMES_SETTING, ClusterWide(Names, DEFAULT_MASTER_NAME)),
+    (REPLICA_ROLE_SETTING, ClusterWide(YesNo, "no")),
+    (NO_PASSWORD_SETTING, ClusterWide(YesNo, "no")),
     ("slaveof", Fixed(|_, _| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowLogMicros, Number(-1, i64::MAX))),
     ("slowlog-max-len", Node(Parameter::SlowCommandsMax, NON_NEGATIVE_NUMBER)),
@@ -118,37 +121,37 @@ const _: () =
 
 /// The settings for parts of Redis that have no counterpart here. Tools read and set them, so they are stored.
 const IGNORED_SETTINGS: &[(&str, SettingKind)] = &[
-    ("activedefrag", Cluster(YesNo, "no")),
-    ("activerehashing", Cluster(YesNo, "yes")),
-    ("auto-aof-rewrite-min-size", Cluster(Bytes(0, i64::MAX), "67108864")),
-    ("auto-aof-rewrite-percentage", Cluster(Number(0, INT_MAX), "100")),
-    ("dynamic-hz", Cluster(YesNo, "yes")),
-    ("hash-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "512")),
-    ("hash-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
-    ("hll-sparse-max-bytes", Cluster(Bytes(0, i64::MAX), "3000")),
-    ("hz", Cluster(Number(0, INT_MAX), "100")),
-    ("lazyfree-lazy-eviction", Cluster(YesNo, "no")),
-    ("lazyfree-lazy-expire", Cluster(YesNo, "no")),
-    ("lazyfree-lazy-server-del", Cluster(YesNo, "no")),
-    ("lazyfree-lazy-user-del", Cluster(YesNo, "no")),
-    ("lazyfree-lazy-user-flush", Cluster(YesNo, "no")),
-    ("list-compress-depth", Cluster(Number(0, INT_MAX), "0")),
-    ("list-max-listpack-size", Cluster(Number(-INT_MAX - 1, INT_MAX), "-2")),
-    ("maxmemory-eviction-tenacity", Cluster(Number(0, 100), "10")),
-    ("min-replicas-max-lag", Cluster(Number(0, INT_MAX), "10")),
-    ("rdbcompression", Cluster(YesNo, "no")),
-    ("repl-backlog-size", Cluster(Bytes(1, i64::MAX), "1048576")),
-    ("replica-read-only", Cluster(YesNo, "yes")),
-    ("sanitize-dump-payload", Cluster(Choice(&["no", "yes", "clients"]), "yes")),
-    ("save", Cluster(NumberPairs, "")),
-    ("set-max-intset-entries", Cluster(NON_NEGATIVE_NUMBER, "512")),
-    ("set-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "128")),
-    ("set-max-listpack-value", Cluster(NON_NEGATIVE_NUMBER, "64")),
-    ("stop-writes-on-bgsave-error", Cluster(YesNo, "yes")),
-    ("stream-node-max-bytes", Cluster(Bytes(0, i64::MAX), "4096")),
-    ("stream-node-max-entries", Cluster(NON_NEGATIVE_NUMBER, "100")),
-    ("zset-max-listpack-entries", Cluster(NON_NEGATIVE_NUMBER, "128")),
-    ("zset-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
+    ("activedefrag", ClusterWide(YesNo, "no")),
+    ("activerehashing", ClusterWide(YesNo, "yes")),
+    ("auto-aof-rewrite-min-size", ClusterWide(Bytes(0, i64::MAX), "67108864")),
+    ("auto-aof-rewrite-percentage", ClusterWide(Number(0, INT_MAX), "100")),
+    ("dynamic-hz", ClusterWide(YesNo, "yes")),
+    ("hash-max-listpack-entries", ClusterWide(NON_NEGATIVE_NUMBER, "512")),
+    ("hash-max-listpack-value", ClusterWide(Bytes(0, i64::MAX), "64")),
+    ("hll-sparse-max-bytes", ClusterWide(Bytes(0, i64::MAX), "3000")),
+    ("hz", ClusterWide(Number(0, INT_MAX), "100")),
+    ("lazyfree-lazy-eviction", ClusterWide(YesNo, "no")),
+    ("lazyfree-lazy-expire", ClusterWide(YesNo, "no")),
+    ("lazyfree-lazy-server-del", ClusterWide(YesNo, "no")),
+    ("lazyfree-lazy-user-del", ClusterWide(YesNo, "no")),
+    ("lazyfree-lazy-user-flush", ClusterWide(YesNo, "no")),
+    ("list-compress-depth", ClusterWide(Number(0, INT_MAX), "0")),
+    ("list-max-listpack-size", ClusterWide(Number(-INT_MAX - 1, INT_MAX), "-2")),
+    ("maxmemory-eviction-tenacity", ClusterWide(Number(0, 100), "10")),
+    ("min-replicas-max-lag", ClusterWide(Number(0, INT_MAX), "10")),
+    ("rdbcompression", ClusterWide(YesNo, "no")),
+    ("repl-backlog-size", ClusterWide(Bytes(1, i64::MAX), "1048576")),
+    ("replica-read-only", ClusterWide(YesNo, "yes")),
+    ("sanitize-dump-payload", ClusterWide(Choice(&["no", "yes", "clients"]), "yes")),
+    ("save", ClusterWide(NumberPairs, "")),
+    ("set-max-intset-entries", ClusterWide(NON_NEGATIVE_NUMBER, "512")),
+    ("set-max-listpack-entries", ClusterWide(NON_NEGATIVE_NUMBER, "128")),
+    ("set-max-listpack-value", ClusterWide(NON_NEGATIVE_NUMBER, "64")),
+    ("stop-writes-on-bgsave-error", ClusterWide(YesNo, "yes")),
+    ("stream-node-max-bytes", ClusterWide(Bytes(0, i64::MAX), "4096")),
+    ("stream-node-max-entries", ClusterWide(NON_NEGATIVE_NUMBER, "100")),
+    ("zset-max-listpack-entries", ClusterWide(NON_NEGATIVE_NUMBER, "128")),
+    ("zset-max-listpack-value", ClusterWide(Bytes(0, i64::MAX), "64")),
 ];
 
 /// The older names of settings, each with the current name.
@@ -182,7 +185,7 @@ pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
 /// # Errors
 /// If `CONFIG SET` would not store it.
 pub fn validate_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
-    const SPREAD_EVENTS_SETTING: Setting = &(SPREAD_EVENTS, Cluster(YesNo, "no"));
+    const SPREAD_EVENTS_SETTING: Setting = &(SPREAD_EVENTS, ClusterWide(YesNo, "no"));
     let mut all = by_name().chain([(SPREAD_EVENTS, SPREAD_EVENTS_SETTING)]);
     let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name));
     let (_, (name, kind)) = found.ok_or("there is no such setting")?;
@@ -222,11 +225,11 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
             });
             classes.join(" ")
         }
-        Cluster(_, default) => stored.unwrap_or(default).to_owned(),
+        ClusterWide(_, default) => stored.unwrap_or(default).to_owned(),
         MaxMemory => {
             stored.map_or_else(|| gateway.cx.settings.memory_max.to_string(), str::to_owned)
         }
-        // The value is capped, because groups may have shrunk since it was stored.
+        // Cap `min-replicas-to-write` at a write quorum's followers: groups may have shrunk since it was set.
         MinReplicas => {
             let wanted = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
             gateway.cx.view.write_quorum_followers().min(wanted).to_string()
@@ -253,7 +256,7 @@ impl SettingKind {
             _ if text.len() > SETTING_BYTES_MAX => {
                 Err(format!("argument must have at most {SETTING_BYTES_MAX} bytes"))
             }
-            Node(_, form) | Cluster(form, _) => form.normalize(text),
+            Node(_, form) | ClusterWide(form, _) => form.normalize(text),
             OutputLimits => Ok(parse_limits(text).map(|_| text.to_owned())?),
             MaxMemory => Bytes(0, i64::MAX).normalize(text),
             MinReplicas => Number(0, INT_MAX).normalize(text),
@@ -308,7 +311,10 @@ impl ConfigChanges {
             }
             Node(..) | OutputLimits => self.parameters.extend(kind.parameters(text)?),
             KeyspaceEvents => {
-                self.add_events(parse_event_classes(text)?, gateway.cx.listeners.has_plain());
+                self.add_keyspace_events(
+                    parse_event_classes(text)?,
+                    gateway.cx.listeners.has_standalone(),
+                );
             }
             _ => self.cluster_settings.set(name, &kind.normalize(text)?),
         }
@@ -316,7 +322,7 @@ impl ConfigChanges {
     }
 
     /// Adds the classes of keyspace events, and whether those go to all nodes.
-    pub(super) fn add_events(&mut self, letters: u128, spread: bool) {
+    pub(super) fn add_keyspace_events(&mut self, letters: u128, spread: bool) {
         self.cluster_settings.set(KEYSPACE_EVENTS, &event_letters(letters));
         self.cluster_settings.set(SPREAD_EVENTS, &yes_no(spread));
     }
@@ -340,7 +346,7 @@ impl ValueType {
             Bytes(min, max) => within(parse_bytes(text).ok_or(INVALID_MEMORY_VALUE)?, min, max),
             YesNo => one_of(&["yes", "no"]).or(Err("argument must be 'yes' or 'no'".to_owned())),
             Choice(choices) => one_of(choices),
-            Policy => one_of(&POLICIES.map(|(name, _)| name)),
+            EvictionPolicy => one_of(&POLICIES.map(|(name, _)| name)),
             NumberPairs
                 if words.len() % 2 == 1 || words.iter().any(|it| it.parse::<u64>().is_err()) =>
             {
@@ -407,7 +413,7 @@ mod tests {
         }
         assert_eq!(by_name().count(), settings().count() + ALIASES.len());
         for (name, kind) in settings() {
-            if let Cluster(form, default) = kind {
+            if let ClusterWide(form, default) = kind {
                 assert_eq!(form.normalize(default).as_deref(), Ok(*default), "{name}");
             }
         }

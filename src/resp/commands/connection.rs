@@ -58,7 +58,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let name = match args.len() {
         2 if gateway.acl.acl().users().default_user().needs_no_password() => {
-            gateway.acl.await_users(&mut gateway.cx, state, state.command())?;
+            gateway.acl.await_current_users(&mut gateway.cx, state, state.command())?;
             return Err(NO_PASSWORD_ERROR.into());
         }
         2 => DEFAULT_USER,

@@ -9,7 +9,7 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
 use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, StepResult};
-use crate::routing::MultiStep;
+use crate::routing::MultiStepJob;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     state.modes.database = database_of(args.at(1))?;
@@ -24,7 +24,7 @@ pub(super) fn swap_db(gateway: &mut Gateway, state: &mut Connection, args: Args<
     let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
     let job = SwapDbJob { call: call.clone() };
-    Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         steps.send(Step { slot: Slot::default(), tag: 0 }, call, false);
     }))
 }
@@ -34,10 +34,11 @@ struct SwapDbJob {
     call: Vec<u8>,
 }
 
-impl MultiStep for SwapDbJob {
+impl MultiStepJob for SwapDbJob {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        let partial =
-            |failure| Failure::partly_executed(PartialEffect::SwappedBelowSlot(step.slot), failure);
+        let partial = |failure| {
+            Failure::partly_executed(PartialEffect::DbsSwappedBelowSlot(step.slot), failure)
+        };
         let reply =
             if step.slot == Slot::default() { outcome? } else { outcome.map_err(partial)? };
         let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(BAD_REPLY) };

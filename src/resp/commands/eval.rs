@@ -64,7 +64,7 @@ pub(super) fn write_script_call(
     command: &Command,
     args: Args<'_>,
 ) -> Result<Script, EarlyExit> {
-    let Program { source, function, flags } = resolve_program(gateway, state, command, args)?;
+    let Program { source, function, flags } = resolve_script(gateway, state, command, args)?;
     if flags.no_cluster && !state.mode().proxies() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
@@ -127,7 +127,7 @@ pub(crate) fn write_queued_script<'a>(
     }
 }
 
-fn resolve_program(
+fn resolve_script(
     gateway: &mut Gateway,
     state: &mut Connection,
     command: &Command,

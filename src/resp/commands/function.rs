@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict, WriteFields, patterns};
-use crate::routing::{READ_COMMAND, WRITE_COMMAND};
+use crate::routing::{REGISTRY_READ, REGISTRY_WRITE};
 use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, Program};
 
 pub(super) fn function_by_name(
@@ -40,7 +40,7 @@ fn current_libraries(
     let outcome = if state.prefetch.is_none() && known.are_current {
         Ok(None)
     } else {
-        let words = [READ_COMMAND, b"LIBRARIES", &known.libraries.version_tag];
+        let words = [REGISTRY_READ, b"LIBRARIES", &known.libraries.version_tag];
         gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
@@ -91,7 +91,7 @@ fn store_libraries(
         describe_libraries(gateway, state, &sources)?.iter().map(encode).collect();
     let is_repeated = policy == "APPEND" && client_sends_to_all(&gateway.cx, state);
     let policy = if is_repeated { "ENSURE" } else { policy };
-    let mut words = vec![WRITE_COMMAND, verb, policy.as_bytes()];
+    let mut words = vec![REGISTRY_WRITE, verb, policy.as_bytes()];
     words.extend(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
     Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
@@ -122,7 +122,7 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
     let verb: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE_COMMAND, verb, args.at(2)])
+    gateway.router.pass_to_registry(&mut gateway.cx, state, &[REGISTRY_WRITE, verb, args.at(2)])
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {

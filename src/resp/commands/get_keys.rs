@@ -60,7 +60,7 @@ fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPositio
                 routed.collect()
             }
             Search::Keyword(word) => {
-                routed.chain(position_after(args, first, word)).take(1).collect()
+                routed.chain(position_after_word(args, first, word)).take(1).collect()
             }
             Search::SortStore => Vec::from_iter(sort_destination(args)),
         };
@@ -91,13 +91,13 @@ fn leading_integer(text: &[u8]) -> Option<usize> {
 }
 
 /// Returns the position after the first occurrence of `word`, searching from `first`.
-fn position_after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
+fn position_after_word(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
     (first + 1..args.len()).find(|&at| args.is_word(at - 1, word))
 }
 
 /// Returns the positions of the keys: the first half, rounded down, of the arguments after `STREAMS`.
 fn stream_keys(args: Args<'_>) -> Range<usize> {
-    position_after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
+    position_after_word(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
 }
 
 fn sort_destination(args: Args<'_>) -> Option<usize> {

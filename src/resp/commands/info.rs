@@ -118,7 +118,8 @@ fn server_section(inputs: InfoInputs<'_>, text: &mut SectionText) {
 }
 
 fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let ((query, replies), (watching, watched)) = (report.max_buffers, report.watch_counts);
+    let ((query, replies), (watching, watched)) =
+        (report.largest_client_buffers, report.watch_counts);
     text.put("connected_clients", report.clients);
     text.put("cluster_connections", 0);
     text.put("maxclients", cx.stats.parameters.get_u64(Parameter::ClientsMax));
@@ -332,7 +333,8 @@ fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut Secti
 }
 
 fn keyspace_section(InfoInputs { key_counts: counts, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let (mean, mut sizes) = (counts.ttl_sum_ms / counts.expiring_keys.max(1), counts.databases);
+    let (mean, mut sizes) =
+        (counts.ttl_sum_ms / counts.expiring_keys.max(1), counts.keys_by_database);
     sizes[0] = sizes.iter().fold((counts.keys, counts.expiring_keys), |rest, size| {
         (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))
     });

@@ -15,12 +15,12 @@ use sunstar_wire::resp::{Reader, Token};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Step, Steps, Traits, Work};
+use crate::plan::{ExecReply, OwnedCommand, Step, Steps, Traits};
 use crate::protocol::{
     Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, Refusal, Rope, SharedBytes,
     StepResult, Verdict,
 };
-use crate::routing::{MultiStep, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
+use crate::routing::{MultiStepJob, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
 
 /// The number of low bits of a cursor that hold the slot.
 const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
@@ -61,7 +61,7 @@ impl ScanPage {
         Ok(Self { next_slot, cursor_or_count, count, items })
     }
 
-    /// The slots with keys that `COUNTSLOTS` has named.
+    /// Returns the non-empty slots that a group has listed in its reply to a key count (`COUNTSLOTS`).
     fn slots(&self) -> Result<Vec<Slot>, Failure> {
         let mut reader = Reader::new(&self.items);
         let slots = (0..self.count).map(|_| match reader.token() {
@@ -101,7 +101,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
     let count_hint = Some(usize::try_from(count).unwrap_or(0));
     let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
-    Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_keys_from(slot, position, &words);
     }))
 }
@@ -110,7 +110,7 @@ pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
     let job =
         ReadAhead::new(Scan { options: words.to_vec(), ..Scan::default() }, KEYS_READ_AHEAD_RANGES);
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_keys_from(0, 0, &words);
     })
 }
@@ -129,7 +129,7 @@ struct Scan {
     keys: Rope,
 }
 
-impl MultiStep for Scan {
+impl MultiStepJob for Scan {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         let is_over_budget = steps.free_budget == 0 && self.keys.len() > OVER_BUDGET_BYTES_MAX;
@@ -162,16 +162,16 @@ impl MultiStep for Scan {
 
 pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let job = ReadAhead::new(DbSize(0), ReadAheadWindow::All);
-    gateway
-        .router
-        .begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_keys_from(0, 0))
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
+        steps.count_keys_from(0, 0);
+    })
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
 #[derive(Debug)]
 struct DbSize(i64);
 
-impl MultiStep for DbSize {
+impl MultiStepJob for DbSize {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         self.0 += page.cursor_or_count;
@@ -189,7 +189,7 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
     let key_seed = gateway.cx.random.u32(..);
     let search = RandomKey { start_slot, key_seed, has_wrapped: false, key: None };
     let job = ReadAhead::new(search, ReadAheadWindow::Growing);
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start_slot` on.
         let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);
         steps.count_keys_from(from, 1);
@@ -218,7 +218,7 @@ impl RandomKey {
     }
 }
 
-impl MultiStep for RandomKey {
+impl MultiStepJob for RandomKey {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let reply = outcome?;
         match Reader::new(&reply).token() {
@@ -255,7 +255,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return state.fail("ERR syntax error");
     }
     let job = Flush { has_flushed: false, error: None };
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
         let own = steps.database;
         for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
             steps.database = database;
@@ -271,7 +271,7 @@ struct Flush {
     error: Option<Failure>,
 }
 
-impl MultiStep for Flush {
+impl MultiStepJob for Flush {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         steps.database = u8::try_from(step.tag).expect("each part is a database");
         let taken = outcome.and_then(|reply| {
@@ -327,6 +327,6 @@ fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[
     let call = Scope::of(state.modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.command().container();
-    let work = Work::from_call(call, vec![slot], traits);
-    gateway.router.execute_work(&mut gateway.cx, state, command, work)
+    let work = OwnedCommand::from_call(call, vec![slot], traits);
+    gateway.router.admit_and_begin(&mut gateway.cx, state, command, work)
 }

@@ -37,9 +37,9 @@ pub(super) fn malloc_stats(_: &mut Gateway, state: &mut Connection, _: Args<'_>)
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.query_all_cores(state, CoreQuery::Stats, |cx, parts, writer| {
         let report = sum_reports(parts);
-        let (stats, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
-        let (used, peak) = (stats.state_bytes, report.peak_bytes.max(stats.state_bytes));
-        let data = used.saturating_sub(stats.working_bytes);
+        let (node, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
+        let (used, peak) = (node.state_bytes, report.peak_bytes.max(node.state_bytes));
+        let data = used.saturating_sub(node.working_bytes);
         let amounts = [
             ("peak.allocated", peak),
             ("total.allocated", used),
@@ -52,8 +52,8 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("lua.caches", 0),
             ("functions.caches", 0),
             ("overhead.total", used - data),
-            ("keys.count", stats.keys),
-            ("keys.bytes-per-key", used / stats.replica_keys.max(1)),
+            ("keys.count", node.keys),
+            ("keys.bytes-per-key", used / node.replica_keys.max(1)),
             ("dataset.bytes", data),
             ("allocator.allocated", used),
             ("allocator.active", resident),

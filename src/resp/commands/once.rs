@@ -12,7 +12,7 @@ use super::eval::write_script_call;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{build_call, write_call_prefix};
 use crate::gateway::Gateway;
-use crate::plan::{Route, Traits, WaitSite, Work};
+use crate::plan::{BlockingLocation, OwnedCommand, Route, Traits};
 use crate::protocol::{
     Args, EarlyExit, Handled, KeyError, NOT_AN_INTEGER, ONCE_INNER_INDEX, Verdict, keys,
     unknown_command, wrong_arity,
@@ -23,13 +23,13 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let command = state.command().container();
     let (inner, slots) = validate_inner_command(gateway, state, args)
         .map_err(|error| gateway.cx.reject(state, command, &error))?;
-    let work = build_once_work(gateway, state, inner, args, slots)?;
+    let work = build_once_command(gateway, state, inner, args, slots)?;
     let Gateway { router, cx, .. } = gateway;
     let plan = router.admit(cx, state, command, work.summary())?;
-    Ok(if plan.route == Route::Wait(WaitSite::Gateway) {
+    Ok(if plan.route == Route::Blocking(BlockingLocation::Gateway) {
         router.advance_wait(cx, state, &BlockingCommand::parse_once(state, inner, args))
     } else {
-        router.begin_work(cx, state, command, ReplyShape::Raw, plan, work)
+        router.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work)
     })
 }
 
@@ -52,7 +52,7 @@ fn validate_inner_command(
     if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
         return Err("ERR Command not allowed inside ONCE".to_owned());
     }
-    let keys = keys::find(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
+    let keys = keys::command_keys(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
     let mut slots = Vec::new();
     keys::list_slots(std::iter::once(args.at(1)).chain(keys), &mut slots)
         .map_err(KeyError::text)?;
@@ -60,14 +60,14 @@ fn validate_inner_command(
     if args.at(3).ends_with(b"?") { Err(NOT_AN_INTEGER.to_owned()) } else { Ok((inner, slots)) }
 }
 
-/// Builds the work for `ONCE` and its `inner` command. The first slot holds the deduplication record, so it is primary.
-fn build_once_work(
+/// Encodes `ONCE` with its `inner` command. The first slot holds the deduplication record, so it decides the commit.
+fn build_once_command(
     gateway: &mut Gateway,
     state: &mut Connection,
     inner: &'static Command,
     args: Args<'_>,
     slots: Vec<Slot>,
-) -> Result<Work, EarlyExit> {
+) -> Result<OwnedCommand, EarlyExit> {
     let own = args.skip(ONCE_INNER_INDEX);
     let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
     let mut call = Scope::of(state.modes.database).around(&head);
@@ -86,8 +86,9 @@ fn build_once_work(
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
         | Traits::from_slots(inner, own, &slots[1..]);
     let primary_slot = Some(slots[0]);
-    let work = Work::from_call(build_call(call, rest), slots, traits).with_source(source);
-    Ok(Work { primary_slot, ..work })
+    let work =
+        OwnedCommand::from_call(build_call(call, rest), slots, traits).with_script_source(source);
+    Ok(OwnedCommand { primary_slot, ..work })
 }
 
 /// `SESSION OPEN`. Its token is valid for every slot, so the call goes to any available slot.
@@ -95,6 +96,6 @@ pub(super) fn open_session(gateway: &mut Gateway, state: &mut Connection, _: Arg
     let command = state.command().container();
     let slot = gateway.cx.keyless_call_slot(state.mode());
     let traits = Traits::KEYLESS | Traits::DIRECT;
-    let work = Work::from_call(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
-    gateway.router.execute_work(&mut gateway.cx, state, command, work)
+    let work = OwnedCommand::from_call(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
+    gateway.router.admit_and_begin(&mut gateway.cx, state, command, work)
 }

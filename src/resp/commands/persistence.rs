@@ -82,7 +82,7 @@ pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     {
         return Err("NOPERM No permissions to read every key".into());
     }
-    gateway.acl.await_users(&mut gateway.cx, state, command)?;
+    gateway.acl.await_current_users(&mut gateway.cx, state, command)?;
     Ok(gateway.query_all_cores(state, CoreQuery::ExportRdb(state.id), |_, parts, writer| {
         if let CoreReply::RdbExported(Err(cause)) = &parts[0] {
             writer.error(&format!("ERR no file was made: {cause}"));

@@ -25,7 +25,7 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
     }
     let batch = Request::Publish(kind, args.at(1), args.at(2)).into();
     if is_held {
-        return Ok(state.hold_message(recipients, batch, gateway.cx.now));
+        return Ok(state.defer_publish(recipients, batch, gateway.cx.now));
     }
     Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, recipients, batch, ReplyFormat::Count))
 }

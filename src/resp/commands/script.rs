@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict};
-use crate::routing::{READ_COMMAND, WRITE_COMMAND};
+use crate::routing::{REGISTRY_READ, REGISTRY_WRITE};
 use crate::scripts::Program;
 
 const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
@@ -23,7 +23,7 @@ pub(super) fn script_by_sha(
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
         return Ok(program.clone());
     }
-    let words = [READ_COMMAND, b"SOURCE", &sha];
+    let words = [REGISTRY_READ, b"SOURCE", &sha];
     let source = gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)?;
     Ok(gateway.scripts.cache.insert(&source.ok_or(NO_SCRIPT)?)?)
 }
@@ -39,9 +39,9 @@ pub(super) fn script_by_source(
     }
     sunstar_lua::check_syntax(source)?;
     // The script can run unregistered, so do not wait for the script registry's group if that seems down.
-    let words = [WRITE_COMMAND, b"CACHE", source];
-    if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
-        gateway.cx.send_unawaited(Slot::default(), &call_of(words));
+    let words = [REGISTRY_WRITE, b"CACHE", source];
+    if state.prefetch.is_none() && gateway.cx.slot_seems_down(Slot::default()) {
+        gateway.cx.fire_and_forget(Slot::default(), &call_of(words));
         return Ok(gateway.scripts.cache.insert(source)?);
     }
     match gateway.router.fetch_from_registry(&mut gateway.cx, state, &words) {
@@ -53,13 +53,13 @@ pub(super) fn script_by_source(
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     gateway.scripts.cache.add(args.at(2))?;
-    let words = [WRITE_COMMAND, b"KEEP", args.at(2)];
+    let words = [REGISTRY_WRITE, b"KEEP", args.at(2)];
     Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words: Vec<&[u8]> =
-        [READ_COMMAND, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
+        [REGISTRY_READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
 }
 
@@ -77,7 +77,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if args.len() > 3 || args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
         return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
     }
-    gateway.router.fetch_from_registry(&mut gateway.cx, state, &[WRITE_COMMAND, b"FORGET"])?;
+    gateway.router.fetch_from_registry(&mut gateway.cx, state, &[REGISTRY_WRITE, b"FORGET"])?;
     Ok(gateway.broadcast(state, CoreQuery::FlushScripts))
 }
 

@@ -21,7 +21,7 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
 use crate::protocol::{Args, CallResult, StepResult, Verdict, encode_request};
-use crate::routing::MultiStep;
+use crate::routing::MultiStepJob;
 
 /// The setting for how long a script across groups must have run before it is killed, and its default in milliseconds.
 pub(super) const BUSY_THRESHOLD: &str = "busy-reply-threshold";
@@ -51,7 +51,7 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 
 /// Executes `SCRIPT STOP SINCE time` on this core, for the `KILL` that `caller` began at `time`. The response's count
 /// is 1 if an older script is still running here.
-pub(super) fn serve_kill(gateway: &Gateway, caller: u64, args: Args<'_>) -> PubSubReply {
+pub(super) fn serve_script_kill(gateway: &Gateway, caller: u64, args: Args<'_>) -> PubSubReply {
     let (cx, killer) = (&gateway.cx, &gateway.router.coordination.script_killer);
     let Some(time) = args.get(3).and_then(|it| str::from_utf8(it).ok()?.parse().ok()) else {
         return PubSubReply::default();
@@ -63,7 +63,7 @@ pub(super) fn serve_kill(gateway: &Gateway, caller: u64, args: Args<'_>) -> PubS
         killer.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
     PubSubReply {
-        match_count: gateway.router.has_script_from(cx, start).into(),
+        match_count: gateway.router.has_script_started_by(cx, start).into(),
         names: killer.has_stopped_since(start).then(|| KILLED.to_vec()).into_iter().collect(),
         is_partial: false,
     }
@@ -93,7 +93,7 @@ struct KillJob {
     is_stopped: bool,
 }
 
-impl MultiStep for KillJob {
+impl MultiStepJob for KillJob {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let waited_ms = (steps.now.since(self.started_at).0 / 1_000).cast_signed();
         let reply = outcome.ok().and_then(|it| Reply::read(&it));

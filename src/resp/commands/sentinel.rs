@@ -14,7 +14,7 @@ use crate::node_wide::choose_master;
 use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce_to_subscribers;
 
-const NO_PLAIN_LISTENER: &str =
+const NO_STANDALONE_LISTENER: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
 
 /// The master name that is used unless the operator configures others.
@@ -23,7 +23,7 @@ pub(super) const DEFAULT_MASTER_NAME: &str = "mymaster";
 /// The node to name as the master, with its address for this listener's clients.
 fn master_and_address(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
     let node = choose_master(cx)?;
-    Some((node, cx.view.plain_address(node, cx.listeners.plain_position(listener))?))
+    Some((node, cx.view.standalone_address(node, cx.listeners.standalone_index(listener))?))
 }
 
 /// Records the master names that a client asks about, and calls `write` to reply.
@@ -34,8 +34,9 @@ fn sentinel_reply(
     write: impl FnOnce(&Context, Listener, &mut Writer<'_>),
 ) -> Verdict {
     let (cx, listener) = (&mut gateway.cx, state.client.listener);
-    if !cx.listeners.has_plain() && cx.view.nodes.values().all(|it| it.plain_address.is_none()) {
-        return state.fail(NO_PLAIN_LISTENER);
+    if !cx.listeners.has_standalone() && cx.view.nodes.values().all(|it| it.plain_address.is_none())
+    {
+        return state.fail(NO_STANDALONE_LISTENER);
     }
     cx.update_availability(gateway.acl.users_freshness());
     // Unauthenticated clients must not fill the limited set of remembered master names.
@@ -151,9 +152,10 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
             event.channel(),
             !master_names.is_empty(),
             |cx, listener| {
-                let position = cx.listeners.plain_position(listener);
+                let position = cx.listeners.standalone_index(listener);
                 let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-                let master = cx.view.plain_address(update.master, position).unwrap_or_default();
+                let master =
+                    cx.view.standalone_address(update.master, position).unwrap_or_default();
                 let master = format!("{} {}", master.0, master.1);
                 let message = |name| match event {
                     SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
@@ -174,16 +176,16 @@ fn other_nodes(
     listener: Listener,
     except: NodeId,
 ) -> impl Iterator<Item = (NodeId, (&str, u16))> {
-    let (view, position) = (&cx.view, cx.listeners.plain_position(listener));
+    let (view, position) = (&cx.view, cx.listeners.standalone_index(listener));
     let others = view.nodes.keys().filter(move |&&node| node != except);
-    others.filter_map(move |&node| Some((node, view.plain_address(node, position)?)))
+    others.filter_map(move |&node| Some((node, view.standalone_address(node, position)?)))
 }
 
 /// Describes the master. If no master is known, this node describes itself, as down.
 fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
     let (own, named) = (cx.view.node, master_and_address(cx, listener));
     let (node, address) =
-        named.unwrap_or_else(|| (own, cx.view.plain_address(own, 0).unwrap_or_default()));
+        named.unwrap_or_else(|| (own, cx.view.standalone_address(own, 0).unwrap_or_default()));
     let flags = if named.is_some() { "master" } else { "s_down,o_down,master" };
     let more = [
         ("role-reported", "master"),

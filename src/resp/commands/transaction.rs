@@ -31,7 +31,7 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         Err(state.fail(EXECABORT))
     } else {
         transaction.prepare_exec(&state.multi.watched, || cx.keyless_call_slot(state.mode()));
-        router.admit(cx, state, command, transaction.keyed_work.summary())
+        router.admit(cx, state, command, transaction.key_commands.summary())
     };
     if admitted == Err(Verdict::Wait) {
         state.multi.queued = Some(transaction);
@@ -40,12 +40,12 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let watched = std::mem::take(&mut state.multi.watched);
     let plan = admitted.inspect_err(|_| cx.unwatch(&watched))?;
     let mut work =
-        (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.keyed_work));
+        (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.key_commands));
     let may_abort = !watched.is_empty() || transaction.has_publish;
     let goes_first = may_abort || transaction.keyless_commands.is_empty();
     // A transaction that is sent later is counted under its first command's name, so skip that command here.
     for id in transaction.command_ids.iter().skip((!goes_first).into()) {
-        cx.stats.statistics.record_nested(id.command(), 1, 0);
+        cx.stats.statistics.record_nested_calls(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
         let shape = if transaction.keyless_commands.is_empty() {
@@ -53,19 +53,20 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         } else {
             ReplyShape::PartialExec
         };
-        let status = router.begin_work(cx, state, command, shape, plan, work);
+        let status = router.begin_planned_command(cx, state, command, shape, plan, work);
         if shape == ReplyShape::PartialExec && status == Verdict::InFlight {
-            state.multi.exec = Some(Box::new(transaction.into_exec(ExecCall::InFlight, may_abort)));
+            state.multi.exec =
+                Some(Box::new(transaction.into_exec_progress(ExecCall::InFlight, may_abort)));
         }
         return Ok(status);
     }
     state.reply(|writer| writer.array(transaction.command_count));
     if transaction.command_count > 0 {
-        // The fallback to `command` is never used, because a transaction without keys sends no call.
+        // The request is attributed to the first command with keys. If there is none, no request is sent.
         let first = transaction.command_ids.first().map_or(command, |id| id.command().container());
         let calls =
             work.map_or(ExecCall::InFlight, |it| ExecCall::Unsent(first, plan, Box::new(it)));
-        state.multi.exec = Some(Box::new(transaction.into_exec(calls, false)));
+        state.multi.exec = Some(Box::new(transaction.into_exec_progress(calls, false)));
     }
     Ok(Verdict::Done)
 }

@@ -19,15 +19,15 @@ use crate::plan::{AccessMode, ExecReply, Step, Steps, WATCHED_BYTES_MAX, Watched
 use crate::protocol::{
     Args, BAD_REPLY, CallResult, KeyError, OOM_ERROR, StepResult, Verdict, keys,
 };
-use crate::routing::MultiStep;
+use crate::routing::MultiStepJob;
 
 /// The maximum bytes of watched keys that are exempt from the memory budget.
-const UNBUDGETED_BYTES_MAX: usize = 192 << 10;
+const BUDGET_EXEMPT_BYTES: usize = 192 << 10;
 
-/// The two kinds of step of a `WATCH`: reading the version tokens, and marking the missing keys.
-const READ_STEP: u32 = 0;
+/// The tags of the two requests of `WATCH`: reading the keys' versions, and storing placeholders for missing keys.
+const READ_VERSIONS_TAG: u32 = 0;
 
-const MARK_MISSING_STEP: u32 = 1;
+const WATCH_MISSING_KEYS_TAG: u32 = 1;
 
 pub(super) fn unwatch(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.cx.unwatch(&mem::take(&mut state.multi.watched));
@@ -68,7 +68,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         }
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
-    if watched.bytes + bytes > UNBUDGETED_BYTES_MAX {
+    if watched.bytes + bytes > BUDGET_EXEMPT_BYTES {
         if !gateway.cx.budget.can_fit(2 * bytes) {
             return gateway.cx.reject(state, command, OOM_ERROR);
         }
@@ -81,7 +81,10 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
         for (slot, versions) in new {
             let keys = versions.iter().map(|(key, _)| &key[..]);
-            steps.read(Step { slot, tag: READ_STEP }, iter::once(&b"VERSION"[..]).chain(keys));
+            steps.read(
+                Step { slot, tag: READ_VERSIONS_TAG },
+                iter::once(&b"VERSION"[..]).chain(keys),
+            );
         }
     })
 }
@@ -94,7 +97,7 @@ struct PendingWatch {
     versions: BTreeMap<Slot, KeyVersions>,
 }
 
-impl MultiStep for PendingWatch {
+impl MultiStepJob for PendingWatch {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
         let versions = self.versions.get_mut(&step.slot).expect("it was asked");
@@ -110,10 +113,10 @@ impl MultiStep for PendingWatch {
         let unknown = versions.iter().filter(|(_, token)| token.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         match unknown.peek() {
-            Some(_) if step.tag == MARK_MISSING_STEP => return Err(BAD_REPLY),
+            Some(_) if step.tag == WATCH_MISSING_KEYS_TAG => return Err(BAD_REPLY),
             Some(_) => {
                 let words = iter::once(&b"WATCH"[..]).chain(unknown);
-                steps.write(Step { tag: MARK_MISSING_STEP, ..step }, words);
+                steps.write(Step { tag: WATCH_MISSING_KEYS_TAG, ..step }, words);
             }
             None => {}
         }

@@ -28,7 +28,8 @@ impl Connection {
         if prefetch.pop_reply.is_some() {
             return false;
         }
-        let is_read = matches!(phase, Some(WaitPhase::ResolvingIds | WaitPhase::ConfirmingEmpty));
+        let is_read =
+            matches!(phase, Some(WaitPhase::ResolvingStreamIds | WaitPhase::ConfirmingEmpty));
         // Under the exactly-once wrapper `ONCE`, a null array is a stored timeout reply, so it ends the wait.
         let may_go_on = command.id != Id::ONCE && phase != Some(WaitPhase::FinalAttempt);
         // If the attempt also pops for other blocked clients, its error may belong to one of them.

@@ -7,7 +7,7 @@ use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
 use sunstar_txn::envelope::strip_once_envelope;
-use sunstar_txn::guests::JOIN_STEP;
+use sunstar_txn::guests::JOIN_SUBCOMMAND;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
@@ -15,7 +15,8 @@ use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_WAIT_MAX: Micros = Micros::from_secs(30);
 
-/// The limit on consecutive out-of-memory rejections of a wait, which others' writes in the same frame may cause.
+/// The most consecutive out-of-memory rejections after which a blocking command is still retried. Other clients' writes
+/// in the same frame may cause them.
 const OOM_REJECTIONS_MAX: u32 = 16;
 
 /// A blocking command that waits in a group, with the slot and wait ID that identify it there.
@@ -32,15 +33,15 @@ pub(crate) struct GroupWait {
 pub(crate) struct BlockedCommand {
     pub(crate) wait: GroupWait,
     pub(crate) step_ticket: usize,
-    /// Whether the group has answered that the command waits.
+    /// Whether the group has reported that the command is blocked, waiting for an element.
     pub(crate) has_waited: bool,
-    /// How many steps in a row were refused for lack of memory.
+    /// How many of the blocking command's requests in a row the group has rejected for lack of memory.
     pub(crate) oom_rejections: u32,
-    pub(crate) cancel: Option<CancelReason>,
-    /// The gateway takes the wait over if its keys turn out to be in several groups.
-    pub(crate) may_split: bool,
-    /// The encoded `JoinRequest`, if a client that waits on several groups is joining the queue of one key.
-    pub(crate) join_request: Option<Vec<u8>>,
+    pub(crate) cancel_reason: Option<CancelReason>,
+    /// Whether the command may go on blocking at the gateway if its keys turn out to be in several groups.
+    pub(crate) may_move_to_gateway: bool,
+    /// The encoded `JoinTxnRequest`, if a client that waits on several groups is joining the queue of one key.
+    pub(crate) queue_join_request: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,13 +66,13 @@ impl CancelReason {
     }
 }
 
-/// The outcome of one step of a wait in a group.
-pub(crate) enum WaitStep {
+/// The result of one request for a blocking command that waits in a group.
+pub(crate) enum WaitOutcome {
     Waiting,
     Cancelled,
     Replied {
         reply: SharedBytes,
-        is_recorded: bool,
+        is_stored_in_group: bool,
     },
     /// The group no longer has a record of the blocking command.
     RecordMissing,
@@ -79,7 +80,7 @@ pub(crate) enum WaitStep {
     UnknownOutcome,
 }
 
-impl WaitStep {
+impl WaitOutcome {
     pub(crate) fn from_outcome(outcome: &Outcome<'_>) -> Self {
         match *outcome {
             Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
@@ -89,7 +90,7 @@ impl WaitStep {
             }
             Outcome::Applied(it) => Self::Replied {
                 reply: it.value.to_vec().into(),
-                is_recorded: it.number == Applied::SERVED,
+                is_stored_in_group: it.number == Applied::SERVED,
             },
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
             Outcome::Unknown(_) => Self::UnknownOutcome,
@@ -98,7 +99,7 @@ impl WaitStep {
 }
 
 impl GroupWait {
-    pub(crate) fn step_call(&self, step: &str) -> Vec<u8> {
+    pub(crate) fn encode_block_step(&self, step: &str) -> Vec<u8> {
         [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
     }
 
@@ -122,24 +123,26 @@ impl GroupWait {
 impl BlockedCommand {
     pub(crate) fn next_call(&self) -> Vec<u8> {
         let GroupWait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.join_request, self.cancel) {
+        match (self.has_waited, &self.queue_join_request, self.cancel_reason) {
             (false, Some(join_request), _) => {
-                [&call_of([b"BLOCK", JOIN_STEP, id.as_bytes(), join_request])[..], command].concat()
+                [&call_of([b"BLOCK", JOIN_SUBCOMMAND, id.as_bytes(), join_request])[..], command]
+                    .concat()
             }
-            (false, None, _) => self.wait.step_call("START"),
-            (true, _, Some(_)) => self.wait.step_call("CANCEL"),
-            (true, _, None) => self.wait.step_call("RENEW"),
+            (false, None, _) => self.wait.encode_block_step("START"),
+            (true, _, Some(_)) => self.wait.encode_block_step("CANCEL"),
+            (true, _, None) => self.wait.encode_block_step("RENEW"),
         }
     }
 
-    /// Whether a cross-group wait was cancelled in, or not admitted to, one key's queue. It then continues at the gateway.
-    pub(crate) fn is_queue_join_rejected(&self, progress: &WaitStep) -> bool {
-        self.join_request.is_some()
+    /// Whether a client blocked on several groups failed to join, or has left, one key's wait queue. It then goes on
+    /// waiting at the gateway.
+    pub(crate) fn is_queue_join_rejected(&self, progress: &WaitOutcome) -> bool {
+        self.queue_join_request.is_some()
             && match progress {
-                WaitStep::Cancelled => true,
-                WaitStep::Rejected(_) => !self.has_waited,
-                WaitStep::Replied { reply, is_recorded } => {
-                    !self.has_waited && !is_recorded && reply.starts_with(b"-")
+                WaitOutcome::Cancelled => true,
+                WaitOutcome::Rejected(_) => !self.has_waited,
+                WaitOutcome::Replied { reply, is_stored_in_group } => {
+                    !self.has_waited && !is_stored_in_group && reply.starts_with(b"-")
                 }
                 _ => false,
             }
@@ -147,8 +150,9 @@ impl BlockedCommand {
 
     /// Returns the command as a RESP request, with each `$` resolved, if `reply` means that the gateway must take over
     /// the wait.
-    pub(crate) fn takeover_request(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let signal = Signal::in_reply(reply).filter(|_| self.may_split && self.cancel.is_none());
+    pub(crate) fn request_for_gateway_wait(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let signal = Signal::in_reply(reply)
+            .filter(|_| self.may_move_to_gateway && self.cancel_reason.is_none());
         let Signal::SlotElsewhere { stream_ids } = signal? else { return None };
         let ids: Vec<_> =
             stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();
@@ -162,13 +166,13 @@ impl BlockedCommand {
         Some(request)
     }
 
-    /// Records a step's outcome, and returns whether another step follows.
-    pub(crate) const fn record_outcome(&mut self, progress: &WaitStep) -> bool {
+    /// Records the result of a blocking command's request, and returns whether to send another.
+    pub(crate) const fn record_outcome(&mut self, progress: &WaitOutcome) -> bool {
         match progress {
-            WaitStep::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
-            WaitStep::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
-            WaitStep::Rejected(rejection) if rejection.is_outage() => {
-                return match self.cancel {
+            WaitOutcome::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
+            WaitOutcome::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
+            WaitOutcome::Rejected(rejection) if rejection.is_outage() => {
+                return match self.cancel_reason {
                     None => true,
                     Some(cancel) => self.has_waited && !matches!(cancel, CancelReason::Stopping),
                 };

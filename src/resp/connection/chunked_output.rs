@@ -10,7 +10,7 @@ use crate::protocol::SharedBytes;
 /// The approximate size of each chunk of output.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 
-/// The output that precedes a connection's other output, and is sent in parts.
+/// A connection's queue of long replies, which are sent in chunks before the rest of its output.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkedOutput {
     /// The replies, each with whether the driver is to report when the socket has taken its last byte.

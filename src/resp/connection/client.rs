@@ -30,17 +30,17 @@ pub(crate) struct Client {
 /// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SentinelUsage {
-    pub(crate) has_asked_sentinel: bool,
+    pub(crate) sent_sentinel_command: bool,
     /// The client has sent a command that StackExchange.Redis sends only to data servers. That library starts Sentinel
     /// and data connections with `SENTINEL MASTERS`, but only the latter with `CLIENT` and `CONFIG`.
-    has_used_data: bool,
+    sent_data_command: bool,
 }
 
 impl SentinelUsage {
     /// Records that the client has sent this command, or one of its subcommands.
     pub(crate) const fn record_command(&mut self, container: Id) {
         match container {
-            Id::SENTINEL => self.has_asked_sentinel = true,
+            Id::SENTINEL => self.sent_sentinel_command = true,
             Id::AUTH
             | Id::HELLO
             | Id::PING
@@ -50,12 +50,12 @@ impl SentinelUsage {
             | Id::PSUBSCRIBE
             | Id::UNSUBSCRIBE
             | Id::PUNSUBSCRIBE => {}
-            _ => self.has_used_data = true,
+            _ => self.sent_data_command = true,
         }
     }
 
     pub(crate) const fn is_sentinel_client(self) -> bool {
-        self.has_asked_sentinel && !self.has_used_data
+        self.sent_sentinel_command && !self.sent_data_command
     }
 }
 

@@ -17,10 +17,11 @@ pub(crate) struct CrossGroupWait {
     pub(crate) cancel_reason: Option<CancelReason>,
     /// The stream ID that each `$` stands for, once that is known.
     pub(crate) last_stream_ids: Option<Vec<Vec<u8>>>,
-    /// The prefix of the watchers' IDs, and the time that ranks the client among waiters; set with the first watcher.
-    pub(crate) id_and_rank: Option<(String, WallTime)>,
-    pub(crate) watchers: Vec<Watcher>,
-    /// How many watchers the wait has had, which numbers their IDs.
+    /// The ID prefix of the client's per-group key watchers, and the start time that orders it among blocked clients.
+    /// Both are set when the first watcher is created.
+    pub(crate) id_and_start_time: Option<(String, WallTime)>,
+    pub(crate) watchers: Vec<KeyWatcher>,
+    /// The number of per-group key watchers created for this blocked command, used to give each a unique ID.
     pub(crate) watchers_created: u32,
     /// The number of trailing keys whose wait queues the client has not joined, because a group seems down.
     pub(crate) unwatched_keys: usize,
@@ -28,13 +29,13 @@ pub(crate) struct CrossGroupWait {
     pub(crate) may_share_pops: bool,
 }
 
-/// The step of a cross-group wait that is in flight or has just completed.
+/// The phase of a blocking command on keys of several groups: which request is in flight or has just completed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WaitPhase {
     #[default]
     New,
     /// The streams' last entries are read, to resolve each `$`.
-    ResolvingIds,
+    ResolvingStreamIds,
     /// The keys are being read, to find one with an element.
     CheckingKeys,
     /// The command runs without waiting, on some or on all of its keys.
@@ -45,7 +46,7 @@ pub(crate) enum WaitPhase {
     SharedPop(usize),
     /// The client waits in the group's own queue for the key at this position.
     InKeyQueue(usize),
-    /// At the timeout, one read of all the command's sources shows whether any exists.
+    /// The command has timed out, and one atomic read checks whether any of its source keys exists.
     ConfirmingEmpty,
     /// The command runs once more at its timeout.
     FinalAttempt,
@@ -56,14 +57,14 @@ pub(crate) enum WaitPhase {
 
 /// A blocked client's registration in the wait queues of one group.
 #[derive(Debug)]
-pub(crate) struct Watcher {
+pub(crate) struct KeyWatcher {
     pub(crate) slot: Slot,
     pub(crate) id: String,
-    /// The indexes of the watched keys in the command's key list. Empty if the stored result of `ONCE` is watched.
+    /// The indexes of the awaited keys among the command's keys. Empty if it awaits the reply stored by `ONCE`.
     pub(crate) key_positions: Vec<usize>,
-    /// The blocking call whose keys are watched.
+    /// The encoded blocking command, for whose keys this watcher waits.
     pub(crate) command: Vec<u8>,
-    /// The ticket of the watcher's call, until the group has something to report or the call is to be renewed.
+    /// The ticket of the watcher's request in flight, which is answered on a wakeup or when it must be renewed.
     pub(crate) ticket: Option<usize>,
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// Whether this call was sent after the blocking command's timeout, and so sees every earlier write.

@@ -57,7 +57,7 @@ pub(super) fn flags_of(client: &Connection) -> String {
         (client.is_blocked(), 'b'),
         (client.tracking.is_some(), 't'),
         (client.tracking.as_ref().is_some_and(|it| it.is_redirect_broken()), 'R'),
-        (client.is_broadcast(), 'B'),
+        (client.has_bcast_tracking(), 'B'),
         (client.is_closing, 'c'),
         (client.modes.read_only, 'r'),
         (client.modes.no_evict, 'e'),

@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    fn with_args<R>(line: &str, visit: impl FnOnce(Id, Args<'_>) -> R) -> R {
+    fn with_parsed_args<R>(line: &str, visit: impl FnOnce(Id, Args<'_>) -> R) -> R {
         let mut parser = RequestParser::default();
         let limits = Limits { argument_max: 1 << 20, arguments_max: 100 };
         parser.step(line.as_bytes(), &limits).expect("a command");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     fn logged_args(line: &str) -> Vec<String> {
-        arg_texts(&with_args(line, LogArgs::new))
+        arg_texts(&with_parsed_args(line, LogArgs::new))
     }
 
     #[test]
@@ -151,7 +151,7 @@ mod tests {
         let shown = logged_args(&long);
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut recorded = InFlightArgs::default();
-        with_args(&long, |id, args| recorded.add(7, id, args));
+        with_parsed_args(&long, |id, args| recorded.add(7, id, args));
         assert_eq!(arg_texts(&recorded.get(7).expect("it was noted")), shown);
         let many = logged_args(&format!("DEL{}\n", " k".repeat(40)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
@@ -171,7 +171,7 @@ mod tests {
         let mut recorded = InFlightArgs::default();
         let line = format!("SET k {}\n", "x".repeat(100));
         for position in 5..5_005 {
-            with_args(&line, |id, args| recorded.add(position, id, args));
+            with_parsed_args(&line, |id, args| recorded.add(position, id, args));
         }
         assert!(recorded.bytes.len() < 5_000 * 50, "{}", recorded.bytes.len());
         assert_eq!(arg_texts(&recorded.get(5).expect("the first"))[1], "k");

@@ -20,28 +20,28 @@ use crate::plan::{AccessMode, OrderScope};
 
 /// The largest mean reply size, in bytes, for which reads go through the Raft log. Replicas hash and store each reply.
 /// Once a frame's replies exceed a megabyte, its remaining commands need another round trip.
-const REPLY_SIZE_MAX: usize = 4 << 10;
+const MEAN_REPLY_BYTES_MAX: usize = 4 << 10;
 
 /// The state that decides whether a connection's pipelined reads go through the Raft log with its writes.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedReads {
     /// Whether a write followed a read of its slot in this batch. Becomes `expects_writes` when the batch ends.
     pub(crate) saw_write_after_read: bool,
-    /// Reads are logged even if no write precedes them, because writes are likely to follow.
+    /// Whether reads go through the Raft log even if no write precedes them, because writes are likely to follow.
     pub(crate) expects_writes: bool,
-    /// Whether the mean reply size of the last batch with reads exceeded [`REPLY_SIZE_MAX`].
+    /// Whether the mean reply size of the last batch with reads exceeded [`MEAN_REPLY_BYTES_MAX`].
     pub(crate) has_large_replies: bool,
     /// The state for retrying commands; present while a batch with logged reads is in flight.
-    pub(crate) retry_state: Option<Box<RetryState>>,
+    pub(crate) retry_state: Option<Box<PipelineRetry>>,
 }
 
-/// The state for retrying a pipelined batch without logged reads.
+/// The state for retrying a pipeline with its reads outside the Raft log, if the group refuses the log entry.
 #[derive(Debug, Default)]
-pub(crate) struct RetryState {
+pub(crate) struct PipelineRetry {
     pub(crate) raw_commands: Vec<u8>,
     /// The slot and reply position of each command that may have been executed.
     pub(super) maybe_executed: Vec<(Option<Slot>, u64)>,
-    /// Whether the retry has started, so that outcomes are final.
+    /// Whether the pipeline is already being retried with its reads outside the log, so that failures are final.
     pub(crate) is_retrying: bool,
 }
 
@@ -54,12 +54,13 @@ impl LoggedReads {
     pub(super) fn end_batch(&mut self, reply_size: Option<usize>) {
         self.expects_writes = std::mem::take(&mut self.saw_write_after_read);
         if let Some(size) = reply_size {
-            self.has_large_replies = size > REPLY_SIZE_MAX;
+            self.has_large_replies = size > MEAN_REPLY_BYTES_MAX;
         }
         self.retry_state = None;
     }
 
-    /// Stops logging reads, because no input is left. The next command may be a lone read, which must not cost a disk write.
+    /// Stops sending reads through the Raft log, because no input is left. The next command may be a lone read, which
+    /// must not cost a disk write.
     pub(crate) const fn end_pipeline(&mut self) {
         (self.saw_write_after_read, self.expects_writes) = (false, false);
     }
@@ -75,7 +76,7 @@ impl LoggedReads {
     }
 }
 
-impl RetryState {
+impl PipelineRetry {
     fn rejection(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
         let is_read = pending.access.mode == AccessMode::LoggedRead;
         let is_keyed = pending.command.id.is_keyed();
@@ -103,7 +104,7 @@ impl RetryState {
     }
 
     /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
-    pub(crate) fn is_overtaken(&self, pending: &Pending, order: OrderScope) -> bool {
+    pub(crate) fn later_command_may_have_run(&self, pending: &Pending, order: OrderScope) -> bool {
         self.maybe_executed.iter().any(|&(slot, position)| {
             (order != OrderScope::None || slot == pending.access.slot) && position > pending.index
         })

@@ -31,7 +31,7 @@ enum ElementLayout {
     /// The elements are two-element arrays, whose headers are dropped.
     Flattened,
     /// Every two consecutive values are wrapped in an array.
-    Paired,
+    WrappedInPairs,
 }
 
 impl LongReply {
@@ -69,7 +69,7 @@ impl LongReply {
                     self.ready_chunks.push_front(piece.slice(count..piece.len()));
                 }
             } else if let Some(piece) = self.unconverted.pop_front() {
-                let count = self.convert(&piece, &mut part, size)?;
+                let count = self.convert_tokens(&piece, &mut part, size)?;
                 if count < piece.len() {
                     self.unconverted.push_front(piece.slice(count..piece.len()));
                 }
@@ -82,7 +82,7 @@ impl LongReply {
     }
 
     /// Converts tokens until `part` is full or a string is too long for it. Returns the number of bytes consumed.
-    fn convert(
+    fn convert_tokens(
         &mut self,
         piece: &SharedBytes,
         part: &mut Vec<u8>,
@@ -118,7 +118,7 @@ impl LongReply {
             *left -= 1;
             (*children, *left)
         });
-        if matches!(parent, Some((ElementLayout::Paired, left)) if left % 2 == 1) {
+        if matches!(parent, Some((ElementLayout::WrappedInPairs, left)) if left % 2 == 1) {
             writer.array(2);
         }
         let is_resp2 = self.protocol == Protocol::Resp2;
@@ -132,7 +132,7 @@ impl LongReply {
             }
             Token::NestedMap(count) if is_resp2 => {
                 writer.array(count);
-                (ElementLayout::Paired, 2 * count)
+                (ElementLayout::WrappedInPairs, 2 * count)
             }
             Token::Array(count) | Token::Pairs(count) => {
                 writer.array(count);

@@ -29,10 +29,10 @@ mod subscriber;
 mod tracking;
 
 pub(crate) use attempts::TIMEOUT_REPLY;
-pub(crate) use blocked::{BlockedCommand, CancelReason, GroupWait, OUTAGE_WAIT_MAX, WaitStep};
+pub(crate) use blocked::{BlockedCommand, CancelReason, GroupWait, OUTAGE_WAIT_MAX, WaitOutcome};
 pub(crate) use chunked_output::CHUNK_BYTES;
 pub(crate) use client::Client;
-pub(crate) use cross_group_wait::{CrossGroupWait, WaitPhase, Watcher};
+pub(crate) use cross_group_wait::{CrossGroupWait, KeyWatcher, WaitPhase};
 pub(crate) use filter::Filter;
 pub use input::READ_AHEAD_MAX;
 pub(crate) use input::SHORT_COMMAND_MAX;
@@ -40,11 +40,11 @@ pub(crate) use log_args::{LogArgs, is_secret};
 pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
 pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use pacing::ClientPhase;
-pub(crate) use pending::{DeferredReply, HeldMessage, Pending, ReplyShape, SequencerCall};
+pub(crate) use pending::{DeferredPublish, DeferredReply, Pending, ReplyShape, SequencerCall};
 pub(crate) use pipeline_batch::UnsentWork;
 pub(crate) use pop_reply::PopReply;
 pub(crate) use queue::{
-    IN_FLIGHT_COMMANDS_MAX, Queue, QueuedCommand, Reason, WINDOW_MIN, is_outage,
+    IN_FLIGHT_COMMANDS_MAX, Queue, QueueReason, QueuedCommand, WINDOW_MIN, is_outage,
 };
 pub(crate) use registry::Connections;
 pub(crate) use replies::ReplyMode;

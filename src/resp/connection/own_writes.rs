@@ -9,13 +9,13 @@ impl Connection {
         self.tracking.as_mut().map(|tracking| &mut tracking.own_writes)
     }
 
-    pub(crate) const fn is_at_barrier(&self) -> bool {
+    pub(crate) const fn awaits_invalidations(&self) -> bool {
         matches!(&self.tracking, Some(tracking) if tracking.own_writes.is_waiting)
     }
 
-    /// Whether a write is in flight that other commands may join.
+    /// Whether the connection has a write in flight, other than one that must run alone.
     pub(crate) const fn is_writing(&self) -> bool {
-        self.batch.in_flight > 0 && self.batch.used_slots.count(AccessMode::Write) > 0
+        self.batch.in_flight > 0 && self.batch.used_slots.command_count(AccessMode::Write) > 0
     }
 
     /// Keeps the next reply behind the invalidations of the writes in flight.
@@ -33,7 +33,7 @@ impl Connection {
 
     /// Called once all commands in flight have completed. Returns whether the connection must wait for invalidations.
     #[inline]
-    pub(crate) fn maybe_enter_barrier(&mut self) -> bool {
+    pub(crate) fn maybe_await_invalidations(&mut self) -> bool {
         self.own_writes().is_some_and(|writes| {
             writes.is_waiting |= writes.placeholder_reply.is_some() || !writes.groups.is_empty();
             writes.is_waiting
@@ -42,10 +42,10 @@ impl Connection {
 
     /// Releases the replies that waited for invalidations. If some may be missing, first invalidates the client's whole
     /// cache.
-    pub(crate) fn leave_barrier(&mut self) {
+    pub(crate) fn release_held_replies(&mut self) {
         let Some(writes) = self.own_writes().map(std::mem::take) else { return };
-        if writes.needs_flush {
-            self.mark_stale(None);
+        if writes.must_invalidate_all {
+            self.invalidate_keys(None);
         }
         if let Some(gap) = writes.placeholder_reply {
             self.replies.fill_reserved(gap, true, |_| {});

@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, Time};
 
 /// The `closed_loop_score` from which a client is expected to send pipelines back to back; half the maximum score.
-const CLOSED_LOOP_SCORE: u8 = 3;
+const CLOSED_LOOP_THRESHOLD: u8 = 3;
 
 /// The longest delay between a closed-loop client's replies and its next pipeline.
 const THINK_TIME_MAX: Micros = Micros::from_millis(100);
@@ -14,7 +14,8 @@ pub(crate) struct ClientPacing {
     closed_loop_score: u8,
     /// The deadline for the client's next input, set when a pipeline that locked its keys completes.
     input_deadline: Option<Time>,
-    /// Why the core delays its next pipeline lock to include this client, if it does (`routing/locked/closed_loop.rs`).
+    /// The client's state while the core waits for it, so that its next pipeline can share a key lock request with
+    /// others; `None` if the core is not waiting (`routing/locked/closed_loop.rs`).
     pub(crate) awaited_phase: Option<ClientPhase>,
 }
 
@@ -28,10 +29,10 @@ pub(crate) enum ClientPhase {
 
 impl ClientPacing {
     pub(crate) const fn is_closed_loop(&self) -> bool {
-        self.closed_loop_score >= CLOSED_LOOP_SCORE
+        self.closed_loop_score >= CLOSED_LOOP_THRESHOLD
     }
 
-    /// Records the end of a locked batch that began at `start`. Returns the deadline for the client's next input.
+    /// Records the end of a key-locked pipeline that began at `start`. Returns when the client's next input is due.
     pub(crate) fn record_batch_end(&mut self, now: Time, start: Time) -> Time {
         self.closed_loop_score =
             self.closed_loop_score.saturating_sub(self.input_deadline.is_some().into());
@@ -46,7 +47,7 @@ impl ClientPacing {
         let Some(deadline) = self.input_deadline.take() else { return false };
         let change = if now <= deadline { 1 } else { -1 };
         let score = self.closed_loop_score.saturating_add_signed(change);
-        self.closed_loop_score = score.min(2 * CLOSED_LOOP_SCORE);
+        self.closed_loop_score = score.min(2 * CLOSED_LOOP_THRESHOLD);
         self.awaited_phase.take_if(|it| *it == ClientPhase::AwaitingInput).is_some()
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct DeferredReply {
 
 /// A `PUBLISH` that waits for the commands pipelined before it, so that subscribers see their writes.
 #[derive(Debug)]
-pub(crate) struct HeldMessage {
+pub(crate) struct DeferredPublish {
     pub(crate) reply: DeferredReply,
     pub(crate) audience: Recipients,
     pub(crate) batch: Batch,
@@ -59,7 +59,7 @@ pub(crate) enum ReplyShape {
     /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
     PartialExec,
     /// The outcome goes to the multi-step command with this number.
-    Step {
+    JobStep {
         job_id: u64,
         step: Step,
     },
@@ -72,10 +72,10 @@ pub(crate) enum ReplyShape {
 /// A call sent by the sequencer, which orders cross-group pipelines by locking their keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SequencerCall {
-    /// The command at this position in its connection's current round.
+    /// A pipelined command, by its index among the commands that its connection last sent together.
     Command(usize),
-    /// The read at this position in its connection's current round, whose reply says when its keys last changed.
-    ReadWithAge(usize),
+    /// A lock-free read, by its index among those sent together. Its reply says when its keys last changed.
+    OptimisticRead(usize),
     /// A request to wait in a group's lock queue, for the pipeline lock with this nonce.
     JoinLockQueue(u64),
     /// A request to lock one group's keys. Holds the pipeline lock's nonce, and the group's index in that lock.
@@ -83,7 +83,7 @@ pub(crate) enum SequencerCall {
 }
 
 impl Pending {
-    /// Whether the call is a step of a blocking command, the only kind of call that is in flight with exclusive access.
+    /// Whether the request belongs to a blocking command. No other request is in flight with exclusive access.
     pub(crate) fn is_blocking(&self) -> bool {
         self.access.mode == AccessMode::Exclusive
     }
@@ -103,7 +103,7 @@ impl Pending {
         match self.shape {
             ReplyShape::Ok
             | ReplyShape::PartialExec
-            | ReplyShape::Step { .. }
+            | ReplyShape::JobStep { .. }
             | ReplyShape::Watcher
             | ReplyShape::ToSequencer(_) => writer.ok(),
             ReplyShape::Number => writer.integer(applied.number),

@@ -9,11 +9,12 @@ use sunstar_placement::ShardMap;
 use super::log_args::InFlightArgs;
 use super::logged_reads::LoggedReads;
 use super::pacing::ClientPacing;
-use super::pending::{HeldMessage, Pending};
-use super::queue::{IN_FLIGHT_COMMANDS_MAX, Queue, Reason};
+use super::pending::{DeferredPublish, Pending};
+use super::queue::{IN_FLIGHT_COMMANDS_MAX, Queue, QueueReason};
 use super::replies::Replies;
 use crate::plan::{
-    Access, AccessMode, AccessSet, CallKind, OrderScope, Plan, Route, Routing, Sharing, Traits,
+    Access, AccessMode, AccessSet, BatchRouting, CallKind, CommitSharing, OrderScope, Plan, Route,
+    Traits,
 };
 
 /// The maximum writes in a connection's first pipelined batch. The limit doubles while replies are small.
@@ -47,10 +48,10 @@ pub(crate) struct PipelineBatch {
     /// The commands that wait to be sent; `None` until one has been queued.
     pub(crate) queue: Option<Box<Queue>>,
     /// The `PUBLISH` commands that wait for the rest of the pipelined batch. They count as in flight.
-    pub(crate) held_publishes: Vec<HeldMessage>,
-    pub(super) routing: Routing,
+    pub(crate) deferred_publishes: Vec<DeferredPublish>,
+    pub(super) routing: BatchRouting,
     /// The value of `routing()` while no command is in flight. It shows whether the last batch spanned several groups.
-    idle_routing: Routing,
+    idle_routing: BatchRouting,
     /// The number of the batch's commands whose slot differs from that of its first command.
     other_slot_count: usize,
     first_access: Access,
@@ -73,9 +74,9 @@ impl Default for PipelineBatch {
             order: OrderScope::None,
             shard_map: None,
             queue: None,
-            held_publishes: Vec::new(),
-            routing: Routing::Direct,
-            idle_routing: Routing::Empty,
+            deferred_publishes: Vec::new(),
+            routing: BatchRouting::Direct,
+            idle_routing: BatchRouting::Idle,
             first_access: AccessMode::Exclusive.into(),
             other_slot_count: 0,
             reply_bytes: 0,
@@ -96,18 +97,18 @@ pub(crate) enum UnsentWork {
 impl PipelineBatch {
     /// Starts accepting commands. `map` is `None` if one group owns all slots.
     #[inline]
-    pub(crate) fn open(&mut self, order: OrderScope, map: Option<&Rc<ShardMap>>) {
+    pub(crate) fn start_accepting(&mut self, order: OrderScope, map: Option<&Rc<ShardMap>>) {
         (self.order, self.shard_map) = (order, map.filter(|_| order == OrderScope::Group).cloned());
     }
 
     /// Stops accepting commands.
     #[inline]
-    pub(crate) fn close(&mut self) {
+    pub(crate) fn stop_accepting(&mut self) {
         self.shard_map = None;
     }
 
     #[inline]
-    pub(crate) const fn routing(&self) -> Routing {
+    pub(crate) const fn routing(&self) -> BatchRouting {
         if self.in_flight == 0 { self.idle_routing } else { self.routing }
     }
 
@@ -115,13 +116,13 @@ impl PipelineBatch {
     #[inline]
     pub(super) fn can_add(&self, access: Access) -> bool {
         self.in_flight == 0
-            || self.routing == Routing::Direct
+            || self.routing == BatchRouting::Direct
                 && self.has_capacity(access.mode)
                 && (self.order == OrderScope::None || self.keeps_order(access))
                 && self.used_slots.allows(self.ordering_access(access))
     }
 
-    /// Admits planned work to the commands in flight, or returns `None` if it must wait for them to complete.
+    /// Adds a routed command to those in flight, or returns `None` if it must wait for them to complete.
     /// `reads_anywhere`: the client has sent `READONLY`.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
@@ -156,10 +157,10 @@ impl PipelineBatch {
         joins.then_some(plan)
     }
 
-    /// If work has to wait because it targets another group, marks the next batch as spanning several groups.
+    /// If a command must wait because it targets another group, marks the next pipelined batch as multi-group.
     #[inline(never)]
     fn predict_multi_group(&mut self, plan: Plan, traits: Traits) {
-        let is_direct = self.routing == Routing::Direct;
+        let is_direct = self.routing == BatchRouting::Direct;
         let is_elsewhere = if plan.route == Route::OneGroup(CallKind::Plain) {
             is_direct && self.first_access.call_slot.is_some() && !self.keeps_order(plan.access)
         } else {
@@ -172,16 +173,18 @@ impl PipelineBatch {
     }
 
     pub(crate) const fn mark_multi_group(&mut self) {
-        self.idle_routing = Routing::MultiGroup;
+        self.idle_routing = BatchRouting::MultiGroup;
     }
 
-    /// Records that newly started work shares a commit with the rest of its pipelined batch.
-    pub(crate) const fn mark_shared_commit(&mut self, sharing: Sharing) {
+    /// Records that the command just started shares one cross-group commit with the rest of its pipeline.
+    pub(crate) const fn mark_shared_commit(&mut self, sharing: CommitSharing) {
         let single_group_tail = match (self.routing, sharing) {
-            (Routing::Merged { single_group_tail }, Sharing::Piggybacked) => single_group_tail + 1,
+            (BatchRouting::Merged { single_group_tail }, CommitSharing::Piggybacked) => {
+                single_group_tail + 1
+            }
             _ => 0,
         };
-        self.routing = Routing::Merged { single_group_tail };
+        self.routing = BatchRouting::Merged { single_group_tail };
     }
 
     /// Whether the next command is chained to those in flight, so that the group stops at the first it cannot run.
@@ -190,12 +193,13 @@ impl PipelineBatch {
         self.order == OrderScope::Group && self.in_flight > 0
     }
 
-    /// Returns the work that waits to be sent, unless a response is outstanding. Locked batches are left to the sequencer.
+    /// Returns whether queued commands or deferred `PUBLISH`es are due to be sent; `None` while a response is
+    /// outstanding. Pipelines that lock their keys are left to the `Sequencer`.
     #[inline]
     pub(crate) fn unsent_work(&self) -> Option<UnsentWork> {
-        let queue = self.queue.as_ref().filter(|_| self.routing != Routing::Locked);
+        let queue = self.queue.as_ref().filter(|_| self.routing != BatchRouting::Locked);
         let queued = queue.map_or(0, |queue| queue.len());
-        let waiting = queued + self.held_publishes.len();
+        let waiting = queued + self.deferred_publishes.len();
         (waiting > 0 && waiting >= self.in_flight).then_some(if queued > 0 {
             UnsentWork::Commands
         } else {
@@ -210,26 +214,28 @@ impl PipelineBatch {
             return false;
         };
         let slot = pending.access.call_slot.unwrap_or_default();
-        self.queue.get_or_insert_default().requeue(*pending, slot, Reason::Refused(rejection));
+        self.queue.get_or_insert_default().requeue(*pending, slot, QueueReason::Refused(rejection));
         true
     }
 
     /// Panics if more commands wait than count as in flight, or if no outstanding response can resume them.
     pub(crate) fn check_invariants(&self) {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
-        let waiting = queued + self.held_publishes.len();
+        let waiting = queued + self.deferred_publishes.len();
         assert!(waiting <= self.in_flight, "{waiting} of {} commands wait", self.in_flight);
         assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its burst");
         assert!(self.unsent_work().is_none(), "no outcome will come that lets {self:?} go on");
         if let Some(queue) = &self.queue {
-            queue.check_invariants(self.routing == Routing::Locked);
+            queue.check_invariants(self.routing == BatchRouting::Locked);
         }
     }
 
     /// Whether a read is in flight that a write to `slot` must be ordered after.
     fn has_read_of_slot(&self, slot: Slot) -> bool {
         self.in_flight > 0
-            && self.used_slots.is_read(self.ordering_access(AccessMode::Write.on_slot(slot)).slot)
+            && self
+                .used_slots
+                .is_slot_read(self.ordering_access(AccessMode::Write.on_slot(slot)).slot)
     }
 
     const fn has_capacity(&self, mode: AccessMode) -> bool {
@@ -237,7 +243,7 @@ impl PipelineBatch {
         match mode {
             AccessMode::Read | AccessMode::LoggedRead => used.read_count() < self.reads_max,
             AccessMode::Write | AccessMode::Exclusive => {
-                used.count(AccessMode::Write) < self.writes_max
+                used.command_count(AccessMode::Write) < self.writes_max
             }
         }
     }
@@ -262,11 +268,11 @@ impl PipelineBatch {
     pub(super) fn add(&mut self, access: Access) {
         if self.in_flight == 0 {
             (self.first_access, self.other_slot_count, self.reply_bytes) = (access, 0, 0);
-            (self.routing, self.idle_routing) = (Routing::Direct, Routing::Empty);
+            (self.routing, self.idle_routing) = (BatchRouting::Direct, BatchRouting::Idle);
             self.logged_args.clear();
             self.used_slots.clear();
         } else {
-            if self.routing == Routing::Locked && !self.keeps_order(access) {
+            if self.routing == BatchRouting::Locked && !self.keeps_order(access) {
                 self.mark_multi_group();
             }
             self.other_slot_count += usize::from(access.call_slot != self.first_access.call_slot);
@@ -306,13 +312,14 @@ impl PipelineBatch {
         self.queue = None;
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
         let reads = self.used_slots.read_count();
-        let count = if reads == 0 { self.used_slots.count(AccessMode::Write) } else { reads };
+        let count =
+            if reads == 0 { self.used_slots.command_count(AccessMode::Write) } else { reads };
         let mean = self.reply_bytes / count.max(1);
         let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
         }
-        if reads == 0 || self.used_slots.count(AccessMode::LoggedRead) > 0 {
+        if reads == 0 || self.used_slots.command_count(AccessMode::LoggedRead) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);
         }
         self.logged_reads.end_batch((reads > 0).then_some(mean));

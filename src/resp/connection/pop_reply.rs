@@ -18,13 +18,13 @@ const PUSH_BACK_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct BlockingState {
-    pub(crate) in_group: Option<Box<BlockedCommand>>,
-    /// The blocking command that waits at the gateway for keys of several groups. `in_group` is then one of its attempts.
+    pub(crate) single_group: Option<Box<BlockedCommand>>,
+    /// The blocking command that waits at the gateway for keys of several groups. `single_group` is then one of its attempts.
     pub(crate) cross_group: Option<Box<CrossGroupWait>>,
     /// The replies with popped elements that are not written to the socket yet, oldest first.
     pub(crate) undelivered_pops: VecDeque<(PopReply, Pending)>,
     /// Whether the half-closed client was sent a byte to test that it still reads (`blocking/pop_delivery.rs`).
-    pub(crate) has_sent_probe: bool,
+    pub(crate) has_sent_probe_byte: bool,
     /// The slot that the client's last pop across groups took from, if that was a transaction. The next pop tries it first.
     pub(crate) last_pop_slot: Option<Slot>,
 }

@@ -9,21 +9,24 @@ use super::tracking::{Redirect, StaleKeys, write_invalidation};
 
 impl Connection {
     /// Whether the client tracks keys with `BCAST`, and so gets invalidations of keys that it has not read.
-    pub(crate) fn is_broadcast(&self) -> bool {
-        self.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast())
+    pub(crate) fn has_bcast_tracking(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| tracking.is_bcast_mode())
     }
 
     /// Whether the client gets output that other clients cause, which cannot be slowed down.
     pub(crate) fn receives_pushes(&self) -> bool {
-        self.modes.is_monitor || self.is_broadcast() || self.subscriber.is_some()
+        self.modes.is_monitor || self.has_bcast_tracking() || self.subscriber.is_some()
     }
 
     /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated after the replies.
-    pub(crate) fn mark_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
+    pub(crate) fn invalidate_keys(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
             tracking.is_all_stale = !tracking.in_flight_read_keys.is_empty();
-            tracking.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
+            tracking
+                .changed_during_script
+                .iter_mut()
+                .for_each(|changed| changed.all_changed = true);
             return self.invalidate(None);
         };
         tracking
@@ -46,17 +49,20 @@ impl Connection {
         if stale.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
-        if let Some(redirection) = self.redirection_mut() {
-            redirection.unsent.push(stale);
+        if let Some(redirection) = self.tracking_redirect_mut() {
+            redirection.unsent_invalidations.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
             let replies = &mut self.replies;
-            let out =
-                if self.multi.exec.is_some() { &mut replies.pushes } else { &mut replies.out };
+            let out = if self.multi.exec.is_some() {
+                &mut replies.push_messages
+            } else {
+                &mut replies.out
+            };
             write_invalidation(&stale, &mut Writer::new(out, Protocol::Resp3));
         }
     }
 
-    pub(crate) fn redirection_mut(&mut self) -> Option<&mut Redirect> {
+    pub(crate) fn tracking_redirect_mut(&mut self) -> Option<&mut Redirect> {
         self.tracking.as_mut()?.redirection.as_mut()
     }
 
@@ -71,7 +77,7 @@ impl Connection {
         let out = if self.maybe_release_pushes() {
             &mut self.replies.out
         } else {
-            &mut self.replies.pushes
+            &mut self.replies.push_messages
         };
         write(&mut Writer::new(out, self.replies.protocol));
     }
@@ -88,15 +94,15 @@ impl Connection {
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
         let may = self.multi.exec.is_none()
-            && (self.batch.in_flight == 0 || self.blocking.in_group.is_some());
-        if may && !self.replies.pushes.is_empty() {
-            self.replies.out.extend(std::mem::take(&mut self.replies.pushes));
+            && (self.batch.in_flight == 0 || self.blocking.single_group.is_some());
+        if may && !self.replies.push_messages.is_empty() {
+            self.replies.out.extend(std::mem::take(&mut self.replies.push_messages));
         }
         may
     }
 
     pub(crate) const fn unread_bytes(&self) -> u64 {
-        (self.replies.pushes.len() + self.replies.unread_bytes()) as u64
+        (self.replies.push_messages.len() + self.replies.unread_bytes()) as u64
     }
 
     /// Returns the numbers of subscribed channels, patterns and shard channels.

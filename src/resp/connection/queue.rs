@@ -19,10 +19,10 @@ use std::ops::Range;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::core::Parked;
 use sunstar_client::{Doubt, Outcome, Rejection};
-use sunstar_kv::{KeyLock, LockMode, lock_for_key, named_keys};
+use sunstar_kv::{KeyLock, LockMode, collect_declared_locks, lock_for_key};
 
 use super::pending::Pending;
-use crate::node::View;
+use crate::node::TopologyView;
 use crate::plan::AccessMode;
 
 /// The maximum number of a connection's commands in flight, and so the largest send window.
@@ -50,11 +50,11 @@ pub(crate) struct Queue {
     locks: Vec<KeyLock>,
     /// The maximum number of commands to send in the next round.
     send_window: usize,
-    /// When the last round began.
+    /// When commands were last sent from this queue.
     sent_at: Time,
-    /// The number of commands attempted in the last send round; `skipped_count` counts those that did not run.
+    /// The number of commands attempted in the last send round; `unexecuted_count` counts those that did not run.
     tried_count: usize,
-    skipped_count: usize,
+    unexecuted_count: usize,
     /// The slot and error of a command that timed out waiting for its group since the last round began.
     outage_failure: Option<(Slot, Rejection)>,
 }
@@ -63,14 +63,14 @@ pub(crate) struct Queue {
 pub(crate) struct QueuedCommand {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
-    pub(crate) reason: Reason,
-    /// The command's ranges in the queue's `calls` and `locks`. Both are empty unless it is part of a locked batch.
+    pub(crate) reason: QueueReason,
+    /// The command's ranges in the queue's `calls` and `locks`. Both are empty unless its pipeline locks its keys.
     call: Range<usize>,
     lock_range: Range<usize>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Reason {
+pub(crate) enum QueueReason {
     /// The command's pipeline locks its keys to stay ordered. The flag lets a read go through the log with the writes.
     Locked { may_log_read: bool },
     /// The command has not run, because its group stopped at an earlier command in the same frame.
@@ -81,7 +81,7 @@ pub(crate) enum Reason {
 
 impl Default for Queue {
     fn default() -> Self {
-        let (commands, calls, locks, sent_at, tried_count, skipped_count, outage_failure) =
+        let (commands, calls, locks, sent_at, tried_count, unexecuted_count, outage_failure) =
             Default::default();
         Self {
             commands,
@@ -90,14 +90,14 @@ impl Default for Queue {
             send_window: IN_FLIGHT_COMMANDS_MAX,
             sent_at,
             tried_count,
-            skipped_count,
+            unexecuted_count,
             outage_failure,
         }
     }
 }
 
 impl Queue {
-    /// Adds the next command of a locked batch, whose call `write` appends. `key`: the command's only one, if that is known.
+    /// Queues a command of a pipeline that locks its keys. `write` encodes it; `key` is its only key, if that is known.
     pub(super) fn push(
         &mut self,
         pending: Pending,
@@ -110,7 +110,7 @@ impl Queue {
         write(&mut self.calls);
         if let Some(key) = key {
             self.locks.push(lock_for_key(slot, key, LockMode::Exclusive));
-        } else if named_keys(&self.calls[start..], &mut self.locks)
+        } else if collect_declared_locks(&self.calls[start..], &mut self.locks)
             && (1..=KEY_LOCKS_MAX).contains(&(self.locks.len() - first))
         {
             self.locks[first..].iter_mut().for_each(|key| *key = key.exclusive());
@@ -118,16 +118,16 @@ impl Queue {
             self.locks.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
         }
         let (call, lock_range) = (start..self.calls.len(), first..self.locks.len());
-        let reason = Reason::Locked { may_log_read };
+        let reason = QueueReason::Locked { may_log_read };
         self.commands.push_back(QueuedCommand { pending, slot, reason, call, lock_range });
     }
 
     /// Requeues a command that was sent but did not run, preserving the client's order.
-    pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: Reason) {
+    pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: QueueReason) {
         let at = self.commands.partition_point(|it| it.pending.index < pending.index);
         self.commands
             .insert(at, QueuedCommand { pending, slot, reason, call: 0..0, lock_range: 0..0 });
-        self.skipped_count += 1;
+        self.unexecuted_count += 1;
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -157,7 +157,7 @@ impl Queue {
         self.commands.pop_front_if(|it| can_send(it))
     }
 
-    pub(crate) fn call_of(&self, command: &QueuedCommand) -> &[u8] {
+    pub(crate) fn encoded_command(&self, command: &QueuedCommand) -> &[u8] {
         &self.calls[command.call.clone()]
     }
 
@@ -165,7 +165,7 @@ impl Queue {
         &self.locks[command.lock_range.clone()]
     }
 
-    /// Returns the leading commands that fit in one round.
+    /// Returns the leading queued commands that may be sent together, within the limits on count and bytes.
     pub(crate) fn send_window(&mut self) -> &[QueuedCommand] {
         let commands = self.commands.make_contiguous();
         let end = commands.first().map_or(0, |first| first.call.start) + SEND_WINDOW_BYTES;
@@ -176,9 +176,9 @@ impl Queue {
         self.sent_at = now;
     }
 
-    /// Records that the current round attempts `tried` commands, of which `stopped` are already known not to run.
+    /// Records that `tried` queued commands are being sent, of which `stopped` are already known not to run.
     pub(crate) const fn record_attempts(&mut self, tried: usize, stopped: usize) {
-        (self.tried_count, self.skipped_count) = (tried, stopped);
+        (self.tried_count, self.unexecuted_count) = (tried, stopped);
     }
 
     /// Records an outage if one of the connection's commands has failed after a long wait.
@@ -194,9 +194,9 @@ impl Queue {
     }
 
     /// Ends a round of sending: adapts the send window, and removes and returns the commands that fail due to an outage.
-    pub(crate) fn end_round(&mut self, view: &View) -> Vec<(QueuedCommand, Rejection)> {
+    pub(crate) fn end_round(&mut self, view: &TopologyView) -> Vec<(QueuedCommand, Rejection)> {
         let (tried, stopped) =
-            (std::mem::take(&mut self.tried_count), std::mem::take(&mut self.skipped_count));
+            (std::mem::take(&mut self.tried_count), std::mem::take(&mut self.unexecuted_count));
         if tried > 0 {
             let passed =
                 if stopped == 0 { self.send_window } else { tried.saturating_sub(stopped) };
@@ -205,7 +205,7 @@ impl Queue {
         let Some((slot, rejection)) = self.outage_failure.take() else { return Vec::new() };
         let is_hit = |it: &QueuedCommand| match (&it.reason, rejection) {
             // A command that the log rejected is retried on a different path, so the outage may not affect it.
-            (Reason::Refused(_), _) => false,
+            (QueueReason::Refused(_), _) => false,
             (_, Rejection::SlotMoving) => it.slot == slot,
             _ => view.group_of(it.slot) == view.group_of(slot),
         };
@@ -222,7 +222,7 @@ impl Queue {
         let is_ordered = positions.is_sorted_by(|a, b| a < b);
         assert!(is_ordered, "queued commands are out of order: {positions:?}");
         for command in self.iter() {
-            let is_batched = matches!(command.reason, Reason::Locked { .. });
+            let is_batched = matches!(command.reason, QueueReason::Locked { .. });
             assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");
             assert_eq!(is_batched, !self.keys_of(command).is_empty(), "the locks of {command:?}");
         }

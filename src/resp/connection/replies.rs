@@ -40,7 +40,7 @@ pub(crate) struct Replies {
     /// The output that is ready for the socket, and is sent after `chunked_output`.
     pub(crate) out: Vec<u8>,
     /// Push messages that are buffered until the commands in flight complete.
-    pub(super) pushes: Vec<u8>,
+    pub(super) push_messages: Vec<u8>,
     /// The bytes that were handed to the driver and that the socket has not accepted yet.
     pub(crate) unsent_bytes: usize,
     /// When the client last read any output, or had none left to read.
@@ -60,7 +60,7 @@ impl Replies {
 
     /// The bytes of replies and push messages that are buffered behind a pending reply.
     pub(super) const fn buffered_bytes(&self) -> usize {
-        self.queued_bytes + self.pushes.len()
+        self.queued_bytes + self.push_messages.len()
     }
 
     /// The bytes of output that are ready, but that the client has not read.
@@ -76,7 +76,7 @@ impl Replies {
     pub(crate) fn write_long(&mut self, reply: LongReply) {
         if self.mode == ReplyMode::On {
             let position = self.reserve_position();
-            self.fill_long(position, reply);
+            self.store_long_reply(position, reply);
         }
     }
 
@@ -140,7 +140,7 @@ impl Replies {
     }
 
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
-    pub(super) fn fill_long(&mut self, position: u64, reply: LongReply) -> usize {
+    pub(super) fn store_long_reply(&mut self, position: u64, reply: LongReply) -> usize {
         self.long_by_position.insert(position, reply);
         self.fill_reserved(position, true, |_| {})
     }

@@ -9,9 +9,9 @@ use sunstar_wire::resp::{Protocol, Writer};
 
 use super::client::{Auth, Client, ClientModes};
 use super::input::{Input, SHORT_COMMAND_MAX};
-use super::logged_reads::RetryState;
+use super::logged_reads::PipelineRetry;
 use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
-use super::pending::{DeferredReply, HeldMessage, Pending, ReplyShape};
+use super::pending::{DeferredPublish, DeferredReply, Pending, ReplyShape};
 use super::pipeline_batch::PipelineBatch;
 use super::pop_reply::BlockingState;
 use super::prefetch::Prefetch;
@@ -20,7 +20,7 @@ use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::RedisMode;
 use crate::plan::{
-    ABORTED, Access, AccessMode, ExecCall, ExecReply, MultiState, Plan, Routing, Traits,
+    ABORTED, Access, AccessMode, BatchRouting, ExecCall, ExecReply, MultiState, Plan, Traits,
 };
 use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
@@ -58,7 +58,7 @@ pub(crate) struct Connection {
     /// The client has disconnected while commands were in flight.
     pub(crate) is_closed: bool,
     /// The bytes of input backlog and chunked output that were copied in this event-loop turn.
-    pub(crate) copied_bytes: usize,
+    pub(crate) copied_this_turn: usize,
     /// The connection's memory in bytes, as it was last reported to the driver.
     reported_memory: usize,
 }
@@ -83,7 +83,7 @@ impl Connection {
             is_postponed: false,
             is_closing: false,
             is_closed: false,
-            copied_bytes: 0,
+            copied_this_turn: 0,
             reported_memory: 0,
         }
     }
@@ -170,13 +170,13 @@ impl Connection {
             || self.blocking.cross_group.is_some()
             || self.is_postponed
             || self.replies.is_full
-            || self.is_at_barrier()
+            || self.awaits_invalidations()
     }
 
     /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_postponed
-            || self.blocking.in_group.is_some()
+            || self.blocking.single_group.is_some()
             || matches!(&self.blocking.cross_group, Some(it) if it.has_waited)
     }
 
@@ -199,7 +199,7 @@ impl Connection {
         self.batch.can_add(access.into())
     }
 
-    /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
+    /// Adds a routed command to those in flight; returns `None` if it must wait for them to complete.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
     pub(crate) fn admit_plan(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
@@ -279,7 +279,7 @@ impl Connection {
         }
     }
 
-    /// Queues the current command until the sequencer can send it in order. See [`Queue::push`](super::Queue::push).
+    /// Queues the current command until it can be sent in pipeline order. See [`Queue::push`](super::Queue::push).
     pub(crate) fn enqueue(
         &mut self,
         pending: Pending,
@@ -288,7 +288,7 @@ impl Connection {
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
-        self.batch.routing = Routing::Locked;
+        self.batch.routing = BatchRouting::Locked;
         self.batch.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
         Verdict::InFlight
     }
@@ -300,14 +300,14 @@ impl Connection {
     }
 
     /// Defers the current `PUBLISH` until the other commands in flight are answered.
-    pub(crate) fn hold_message(
+    pub(crate) fn defer_publish(
         &mut self,
         audience: Recipients,
         batch: Batch,
         start: Time,
     ) -> Verdict {
         let reply = self.defer_reply(start);
-        self.batch.held_publishes.push(HeldMessage { reply, audience, batch });
+        self.batch.deferred_publishes.push(DeferredPublish { reply, audience, batch });
         self.batch.in_flight += 1;
         Verdict::InFlight
     }
@@ -339,7 +339,7 @@ impl Connection {
         if silent || self.is_closed {
             return self.complete(position, true, |_| {});
         }
-        self.batch.complete(&mut self.replies, |replies| replies.fill_long(position, reply));
+        self.batch.complete(&mut self.replies, |replies| replies.store_long_reply(position, reply));
     }
 
     /// Answers a command in flight with a reply of any length, or with no bytes.
@@ -361,17 +361,19 @@ impl Connection {
 
     /// Saves the raw commands of the batch that has just started, for a retry, if it sends reads through the log.
     pub(crate) fn save_batch_for_retry(&mut self, raw_commands: &[u8]) {
-        if self.batch.in_flight > 0 && self.batch.used_slots.count(AccessMode::LoggedRead) > 0 {
+        if self.batch.in_flight > 0
+            && self.batch.used_slots.command_count(AccessMode::LoggedRead) > 0
+        {
             let (raw_commands, maybe_executed) =
                 (raw_commands.to_vec(), Vec::with_capacity(self.batch.in_flight));
-            let retry = RetryState { raw_commands, maybe_executed, ..RetryState::default() };
+            let retry = PipelineRetry { raw_commands, maybe_executed, ..PipelineRetry::default() };
             self.batch.logged_reads.retry_state = Some(Box::new(retry));
         }
     }
 
     /// Whether the connection's blocking command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
-        self.blocking.in_group.as_ref().is_some_and(|it| it.has_waited)
+        self.blocking.single_group.as_ref().is_some_and(|it| it.has_waited)
             || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_waited)
     }
 

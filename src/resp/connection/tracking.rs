@@ -66,14 +66,14 @@ pub(crate) struct Tracking {
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys {
     keys: BTreeSet<Vec<u8>>,
-    /// Any key may have changed.
-    pub(super) is_all: bool,
+    /// Whether every key must be treated as changed, for example because there were too many to list.
+    pub(super) all_changed: bool,
 }
 
 impl ChangedKeys {
     pub(crate) fn add(&mut self, key: &[u8]) {
-        self.is_all |= self.keys.len() >= CHANGED_KEYS_MAX;
-        self.keys.extend((!self.is_all).then(|| key.to_vec()));
+        self.all_changed |= self.keys.len() >= CHANGED_KEYS_MAX;
+        self.keys.extend((!self.all_changed).then(|| key.to_vec()));
     }
 }
 
@@ -85,7 +85,7 @@ impl Tracking {
     }
 
     /// Whether the client tracks keys by prefix (`BCAST`), whoever reads them.
-    pub(crate) const fn is_broadcast(&self) -> bool {
+    pub(crate) const fn is_bcast_mode(&self) -> bool {
         matches!(self.mode, TrackingMode::Broadcast(_))
     }
 
@@ -110,7 +110,7 @@ impl Tracking {
 
     /// Whether all keys that the current command reads are tracked, whichever they are.
     pub(crate) fn tracks_all_reads(&self) -> bool {
-        !self.is_broadcast() && self.would_track(&[])
+        !self.is_bcast_mode() && self.would_track(&[])
     }
 
     /// Records the keys that the client's finished script has read. `None`: there were too many to list.
@@ -118,7 +118,7 @@ impl Tracking {
         let changed = self.changed_during_script.take().unwrap_or_default();
         self.is_all_stale |= keys.is_none();
         for key in keys.into_iter().flatten() {
-            if changed.is_all || changed.keys.contains(key) {
+            if changed.all_changed || changed.keys.contains(key) {
                 self.stale_keys.insert(key.to_vec());
             } else if self.in_flight_read_keys.insert(key.to_vec()) {
                 self.script_reads.push(key.to_vec());
@@ -143,7 +143,7 @@ impl Tracking {
         let ExecutionInfo { log_position, reports_changes } = execution;
         if !reports_changes {
             self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
-            self.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
+            self.changed_during_script.iter_mut().for_each(|changed| changed.all_changed = true);
         }
         if let Some(position) = log_position.filter(|_| self.no_loop) {
             // Forgetting own writes is safe: the client merely gets extra invalidations.
@@ -183,17 +183,17 @@ pub(crate) fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Opti
 /// A client's pipelined writes whose invalidations may not have arrived yet.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
-    /// The groups that have executed the writes.
+    /// The groups that have executed the caching client's own writes.
     pub(crate) groups: VecSet<GroupId>,
     /// The IDs of multi-step commands that are answered but are still writing to other groups.
     pub(crate) unfinished_jobs: BTreeSet<u64>,
     /// Whether the client must drop its whole cache, because it is unknown when the invalidations will arrive.
-    pub(crate) needs_flush: bool,
-    /// The number of the barrier that waits for these writes, once there is one.
+    pub(crate) must_invalidate_all: bool,
+    /// The ID of the barrier that holds the replies until these writes' invalidations arrive, once it is started.
     pub(crate) barrier_id: Option<u64>,
     /// The position of an empty reply after the first write's, which blocks later replies until invalidations are sent.
     pub(super) placeholder_reply: Option<u64>,
-    /// All commands have completed, and nothing is sent or executed until their invalidations have arrived.
+    /// Whether the connection is paused until the cache invalidations for its own completed writes arrive.
     pub(super) is_waiting: bool,
 }
 
@@ -217,7 +217,7 @@ pub(crate) struct Redirect {
     /// Whether the target client has disconnected.
     pub(crate) is_broken: bool,
     /// The invalidations that are not passed on to the target yet.
-    pub(crate) unsent: Vec<StaleKeys>,
+    pub(crate) unsent_invalidations: Vec<StaleKeys>,
 }
 
 /// Writes an invalidation: a push in RESP3, and a Pub/Sub message in RESP2.

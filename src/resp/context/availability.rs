@@ -32,14 +32,14 @@ pub(crate) struct Availability {
     /// The start of the current period in which the node is loading or partitioned.
     pub(super) unavailable_since: Option<Time>,
     /// When the node became unable to serve non-cluster clients, which need every slot.
-    pub(super) plain_unavailable_since: Option<Time>,
-    /// When commands started having to wait for the loading.
-    pub(super) blocked_since: Option<Time>,
+    pub(super) standalone_down_since: Option<Time>,
+    /// When commands began to wait for the node to replay its log after starting.
+    pub(super) loading_wait_since: Option<Time>,
     /// When this node was partitioned from slots that other nodes may still serve to non-cluster clients.
-    pub(super) cut_off_since: Option<Time>,
+    pub(super) partitioned_since: Option<Time>,
     /// Whether the node was available since it last closed its non-cluster connections, and so may have new Sentinel
     /// clients.
-    pub(super) has_served: bool,
+    pub(super) was_available: bool,
     /// Whether data commands are rejected, because the node has been partitioned from all slots for a while.
     pub(super) refuses_data_commands: bool,
 }
@@ -48,7 +48,7 @@ impl Availability {
     /// Whether commands other than `PING` may be refused.
     #[inline]
     pub(crate) const fn blocks_commands(&self) -> bool {
-        self.blocked_since.is_some()
+        self.loading_wait_since.is_some()
     }
 
     /// Whether every command has to pass `Context::check_availability`.

@@ -11,19 +11,19 @@ use crate::protocol::{MemoryBudget, MemoryCharge};
 
 /// The gateway's embedded native client (*client core*), and the command that waits for each of its requests.
 #[derive(Debug)]
-pub(crate) struct Submitter {
+pub(crate) struct EmbeddedClient {
     pub(crate) client: Core,
     /// The command that waits for each ticket; `None` if the ticket is free.
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
     pub(crate) long_calls: LongCalls,
     /// The memory budget's charge for the long replies that the client core is fetching.
-    pub(crate) fetch_charge: MemoryCharge,
+    pub(crate) long_reply_memory: MemoryCharge,
     /// A reused buffer for the head of a call, which the command's arguments follow.
     pub(crate) buffer: Vec<u8>,
 }
 
-impl Submitter {
+impl EmbeddedClient {
     pub(super) fn new(settings: &Settings, budget: &MemoryBudget) -> Self {
         let options = Options {
             operation_timeout: settings.command_timeout,
@@ -37,8 +37,8 @@ impl Submitter {
         client.outwait_long_calls();
         client.share_stream(false);
         client.limit_long_replies(budget.limit);
-        let (pending, free_tickets, long_calls, fetch_charge, buffer) = Default::default();
-        Self { client, pending, free_tickets, long_calls, fetch_charge, buffer }
+        let (pending, free_tickets, long_calls, long_reply_memory, buffer) = Default::default();
+        Self { client, pending, free_tickets, long_calls, long_reply_memory, buffer }
     }
 
     pub(super) fn parked_entry(&mut self, command: &Parked) -> &mut Pending {

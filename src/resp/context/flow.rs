@@ -24,7 +24,7 @@ const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 
 /// How long a shortage of the memory budget is remembered. Every core checks its clients within that time.
-const SHORTAGE_TTL: Micros = Micros::from_secs(2);
+const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
 /// The approximate limit on bytes read after a blocked command, which are read to detect a disconnect.
 const BLOCKED_INPUT_MAX: usize = 4 << 20;
@@ -34,18 +34,18 @@ impl Context {
     #[inline]
     pub(crate) fn update_fetch_budget(&mut self) {
         let calls = &mut self.calls;
-        calls.fetch_charge = MemoryCharge::default();
+        calls.long_reply_memory = MemoryCharge::default();
         calls.client.offer_room(self.budget.available_bytes());
         if calls.client.fetching() > 0 {
-            calls.fetch_charge = self.budget.charge(calls.client.fetching());
+            calls.long_reply_memory = self.budget.charge(calls.client.fetching());
         }
         if self.budget.was_exhausted.take() || calls.client.lacks_room() {
-            self.flow_control.shortage_until = self.now + SHORTAGE_TTL;
+            self.flow_control.memory_short_until = self.now + MEMORY_SHORTAGE_TTL;
         }
     }
 
     pub(crate) fn has_memory_shortage(&self) -> bool {
-        self.now < self.flow_control.shortage_until
+        self.now < self.flow_control.memory_short_until
     }
 
     /// Whether a client has idly held memory for [`STUCK_CLIENT_TIMEOUT`] while other clients need it.
@@ -57,13 +57,13 @@ impl Context {
         let is_unfinished = input.backlog() == 0
             && (matches!(input.long_command.as_deref(), Some(LongCommand::Receiving(..)))
                 || multi.queued.as_deref().is_some_and(is_long));
-        (self.has_memory_shortage() || self.flow_control.shortage_elsewhere)
+        (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
             && (is_unread || is_unfinished)
             && self.now.since(state.client.last_active.max(replies.last_read_at))
                 >= STUCK_CLIENT_TIMEOUT
     }
 
-    pub(crate) fn is_stuck(&self, state: &Connection) -> bool {
+    pub(crate) fn is_client_stuck(&self, state: &Connection) -> bool {
         state.replies.unsent_bytes > 0
             && self.now.since(state.replies.last_read_at) >= CLIENT_STUCK_AFTER
     }
@@ -80,9 +80,9 @@ impl Context {
         if !state.replies.chunked_output.is_empty() && self.budget.available_bytes() == 0 {
             return true;
         }
-        // Raise the limit for a client that is not reading, by the size of its executed commands plus 1/8 of its
-        // buffered input.
-        let is_ahead = self.is_stuck(state) && state.auth.login.is_some();
+        // A client may write its whole pipeline before it reads, so raise its limit on unread replies by the size of
+        // its executed commands plus 1/8 of its buffered input.
+        let is_ahead = self.is_client_stuck(state) && state.auth.login.is_some();
         let credit =
             if is_ahead { state.input.executed_bytes + state.input.backlog() / 8 } else { 0 };
         state.replies.unread_bytes() >= replies_max.saturating_add(credit)
@@ -112,10 +112,10 @@ impl Context {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
         let is_too_long = ahead >= self.stats.parameters.get_usize(Parameter::QueryBufferMax);
-        if self.is_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
+        if self.is_client_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
             return false;
         }
-        let is_overdue = self.is_stuck(state)
+        let is_overdue = self.is_client_stuck(state)
             && self.now.since(state.replies.last_read_at) >= STUCK_CLIENT_TIMEOUT;
         let holds_budget =
             !state.input.backlog.is_empty() || !state.replies.chunked_output.is_empty();
@@ -125,13 +125,15 @@ impl Context {
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });
         }
         self.flow_control.paused_connections.insert(state.id);
-        self.flow_control.check_at.get_or_insert(self.now + Micros(CLIENT_STUCK_AFTER.0 / 2));
+        self.flow_control
+            .recheck_paused_at
+            .get_or_insert(self.now + Micros(CLIENT_STUCK_AFTER.0 / 2));
         true
     }
 
     /// Rechecks the clients whose sockets are paused, if the check is due.
     pub(crate) fn check_paused_clients(&mut self) {
-        if self.flow_control.check_at.take_if(|at| *at <= self.now).is_some() {
+        if self.flow_control.recheck_paused_at.take_if(|at| *at <= self.now).is_some() {
             self.outbox.runnable.extend(std::mem::take(&mut self.flow_control.paused_connections));
         }
     }
@@ -145,7 +147,7 @@ impl Context {
     pub(crate) fn begin_turn(&mut self) {
         for connection in self.flow_control.copying_connections.drain(..) {
             if let Some(state) = self.connections.get_mut(connection) {
-                state.copied_bytes = 0;
+                state.copied_this_turn = 0;
                 self.outbox.runnable.push_back(connection);
             }
         }

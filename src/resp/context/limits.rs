@@ -111,7 +111,7 @@ impl Context {
                 && !state.modes.is_monitor
                 && state.subscriber.is_none();
             let uses_sentinel =
-                state.client.sentinel_usage.has_asked_sentinel || state.subscriber.is_some();
+                state.client.sentinel_usage.sent_sentinel_command || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
                 && !(uses_sentinel && self.is_setting_enabled(NO_PASSWORD_SETTING))
                 && state.batch.in_flight == 0

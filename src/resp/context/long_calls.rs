@@ -21,7 +21,7 @@ pub(crate) struct LongCalls {
     /// The calls whose fragments must be concatenated before sending. The first is being copied into `buffer`.
     fragmented_calls: VecDeque<UnsubmittedCall>,
     buffer: Vec<u8>,
-    /// The memory charged for each long call's buffer, by ticket, before and while the embedded client holds it.
+    /// The memory budget charged for each long request's buffer, by ticket, until the embedded client is done with it.
     memory_charges: BTreeMap<usize, MemoryCharge>,
 }
 
@@ -41,7 +41,7 @@ impl LongCalls {
     }
 
     #[inline]
-    pub(crate) const fn has_new(&self) -> bool {
+    pub(crate) const fn has_new_calls(&self) -> bool {
         !self.new.is_empty()
     }
 
@@ -50,15 +50,15 @@ impl LongCalls {
     }
 
     #[inline]
-    pub(crate) fn release_charge(&mut self, ticket: usize) {
+    pub(crate) fn release_memory(&mut self, ticket: usize) {
         if !self.memory_charges.is_empty() {
             self.memory_charges.remove(&ticket);
         }
     }
 
-    /// Submits the new calls that need no copying, and queues the others for `coalesce_fragments`.
+    /// Submits the new long requests that are nearly all in one buffer, and queues the rest for `coalesce_fragments`.
     #[cold]
-    pub(crate) fn submit_new(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
+    pub(crate) fn submit_new_calls(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
         for mut call in std::mem::take(&mut self.new) {
             let is_body =
                 |it: &SharedBytes| call.length - it.len() <= ENVELOPE_BYTES_MAX && it.is_unique();

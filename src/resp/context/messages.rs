@@ -47,13 +47,13 @@ pub(crate) enum MessageBody {
     /// Lines for the receiving core's `MONITOR` clients.
     MonitorLines(Vec<u8>),
     /// Whether the sending core has tracking clients from now on.
-    HasTrackers(bool),
+    HasTrackingClients(bool),
     /// Changed keys, for the receiving core's tracking clients.
     ChangedKeys(Vec<Change>),
-    /// A numbered marker, which the receiving core echoes after all key changes that it has sent so far.
-    Barrier(u64),
-    /// Acknowledges the `Barrier` with this number.
-    BarrierPassed(u64),
+    /// A numbered marker that the receiving core echoes, which proves that its earlier key changes have all arrived.
+    TrackingBarrier(u64),
+    /// Acknowledges the `TrackingBarrier` with this number.
+    TrackingBarrierAck(u64),
     /// Invalidations of the sender's connection `source`, for the client `target`.
     Invalidations { source: ConnectionId, target: u64, stale_keys: Vec<StaleKeys> },
     /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.

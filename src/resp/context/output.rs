@@ -9,7 +9,7 @@ use sunstar_wire::pubsub::ToBroker;
 
 use super::drop_reason::DropReason;
 use super::messages::Message;
-use crate::connection::HeldMessage;
+use crate::connection::DeferredPublish;
 
 /// The gateway's queues of pending work and of outputs for its driver.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Outbox {
     /// Tracking connections whose writes have completed, and that now wait for their invalidations.
     pub(crate) awaiting_invalidations: Vec<ConnectionId>,
     /// Deferred `PUBLISH` messages whose preceding commands have completed, ready for the broker.
-    pub(crate) messages: VecDeque<HeldMessage>,
+    pub(crate) ready_publishes: VecDeque<DeferredPublish>,
     /// Empty reply buffers that the driver has returned for reuse.
     pub(crate) spare_buffers: Vec<Vec<u8>>,
 }
@@ -116,7 +116,7 @@ pub enum Output {
     },
     /// Make this core's reactor start or stop reporting changed keys, which go to `on_keys_changed`.
     ReportKeyChanges {
-        /// Whether changes are to be reported.
+        /// Whether changed keys are to be reported, for `CLIENT TRACKING`.
         enabled: bool,
     },
 }

@@ -5,7 +5,7 @@ use sunstar_client::Outcome;
 use sunstar_wire::resp::RequestParser;
 
 use super::state::Context;
-use crate::connection::{Connection, Pending, Queue, QueuedCommand, Reason};
+use crate::connection::{Connection, Pending, Queue, QueueReason, QueuedCommand};
 use crate::plan::{Access, AccessMode, AccessSet, OrderScope};
 use crate::protocol::{Args, IN_PLACE_LIMITS, keys};
 use crate::stats::Timing;
@@ -17,16 +17,18 @@ impl Context {
         let mut state = self.connections.take_out(connection).expect("the caller found it");
         let mut queue = state.batch.queue.take().expect("its commands wait");
         for (command, rejection) in queue.end_round(&self.view) {
-            let Reason::Parked(parked) = command.reason else { unreachable!("{command:?} is hit") };
+            let QueueReason::Parked(parked) = command.reason else {
+                unreachable!("{command:?} is hit")
+            };
             self.calls.client.reject_parked(&parked, rejection);
         }
         let (before, window) = (queue.len(), queue.send_window());
-        let is_parked = |it: &QueuedCommand| matches!(it.reason, Reason::Parked(_));
+        let is_parked = |it: &QueuedCommand| matches!(it.reason, QueueReason::Parked(_));
         let same_kind =
             window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
         match (same_kind.len(), same_kind.first().is_none_or(is_parked)) {
-            (count, true) => self.resend_parked(&mut queue, count),
-            (count, false) => self.retry_unlogged(&mut state, &mut queue, count),
+            (count, true) => self.resend_unexecuted(&mut queue, count),
+            (count, false) => self.retry_without_logged_reads(&mut state, &mut queue, count),
         }
         self.calls.client.chain(false);
         queue.begin_round(self.now);
@@ -36,16 +38,21 @@ impl Context {
     }
 
     /// Resends the first `count` commands, which were returned unexecuted, so that they keep their order.
-    fn resend_parked(&mut self, queue: &mut Queue, count: usize) {
+    fn resend_unexecuted(&mut self, queue: &mut Queue, count: usize) {
         for command in std::iter::from_fn(|| queue.pop()).take(count) {
-            let Reason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
+            let QueueReason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
             self.calls.client.resume(self.now, &parked);
             self.calls.client.chain(true);
         }
     }
 
-    /// Retries up to `count` commands that the log rejected: as many as can be sent together without logged reads.
-    fn retry_unlogged(&mut self, state: &mut Connection, queue: &mut Queue, count: usize) {
+    /// Retries up to `count` commands whose log entry was refused: as many as can go together with reads outside the log.
+    fn retry_without_logged_reads(
+        &mut self,
+        state: &mut Connection,
+        queue: &mut Queue,
+        count: usize,
+    ) {
         let mut fallback =
             state.batch.logged_reads.retry_state.take().expect("it has refused them");
         fallback.is_retrying = true;
@@ -53,20 +60,23 @@ impl Context {
             queue.iter_mut().filter(|it| it.pending.access.mode == AccessMode::LoggedRead)
         {
             command.pending.access = Access { mode: AccessMode::Read, ..command.pending.access };
-            if let Reason::Parked(parked) = &mut command.reason {
+            if let QueueReason::Parked(parked) = &mut command.reason {
                 *self.calls.parked_entry(parked) = command.pending;
                 parked.keep_out_of_log();
             }
         }
         let (mut reached, order) = (AccessSet::default(), state.batch.order);
-        let is_overtaken = |it: &QueuedCommand| fallback.is_overtaken(&it.pending, order);
+        let is_overtaken =
+            |it: &QueuedCommand| fallback.later_command_may_have_run(&it.pending, order);
         self.calls.client.share_stream(true);
         for _ in 0..count {
             let can_send =
                 |it: &QueuedCommand| is_overtaken(it) || reached.allows(it.pending.access);
             let Some(command) = queue.pop_if(can_send) else { break };
             let pending = command.pending;
-            if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
+            if let (true, QueueReason::Refused(rejection)) =
+                (is_overtaken(&command), &command.reason)
+            {
                 let outcome = Outcome::Rejected(*rejection);
                 state.complete(pending.index, pending.no_reply, |it| {
                     pending.write_reply(&outcome, it);
@@ -89,7 +99,7 @@ impl Context {
         let (command, mut parser) = (pending.command, RequestParser::default());
         parser.step(bytes, &IN_PLACE_LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
-        let key = keys::find(command, args).next().unwrap_or(args.at(0));
+        let key = keys::command_keys(command, args).next().unwrap_or(args.at(0));
         let scope = state.mode().scope_of(command, pending.database);
         let submitted =
             self.submit_keyed(command, pending.access, scope, key, Slot::of_key(key), args);

@@ -6,7 +6,7 @@ use sunstar_wire::resp::Writer;
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{ClientPhase, DeferredReply, Reason, UnsentWork};
+use crate::connection::{ClientPhase, DeferredReply, QueueReason, UnsentWork};
 use crate::stats::Timing;
 
 impl Context {
@@ -32,13 +32,13 @@ impl Context {
     }
 
     /// Requeues a command that the client core returned unexecuted, because it must wait for earlier pipelined commands.
-    pub(crate) fn requeue_parked(&mut self, command: Parked) {
+    pub(crate) fn requeue_unexecuted(&mut self, command: Parked) {
         let pending = *self.calls.parked_entry(&command);
         let Some(state) = self.connections.get_mut(pending.connection) else {
             return self.calls.client.resume(self.now, &command);
         };
         let queue = state.batch.queue.get_or_insert_default();
-        queue.requeue(pending, command.slot(), Reason::Parked(command));
+        queue.requeue(pending, command.slot(), QueueReason::Parked(command));
         if state.batch.unsent_work().is_some() {
             self.resume_connection(pending.connection);
         }
@@ -51,7 +51,9 @@ impl Context {
             match stall {
                 UnsentWork::Commands => self.resend(connection),
                 UnsentWork::Publishes => {
-                    self.outbox.messages.extend(std::mem::take(&mut state.batch.held_publishes));
+                    self.outbox
+                        .ready_publishes
+                        .extend(std::mem::take(&mut state.batch.deferred_publishes));
                 }
             }
             return self.resume_connection(connection);
@@ -64,7 +66,7 @@ impl Context {
             }
             return;
         }
-        if is_idle && state.maybe_enter_barrier() {
+        if is_idle && state.maybe_await_invalidations() {
             return self.outbox.awaiting_invalidations.push(connection);
         }
         if is_idle {
@@ -75,7 +77,8 @@ impl Context {
         let has_more =
             state.input.is_paused || !state.input.is_empty() || state.multi.exec.is_some();
         if has_more && state.batch.pacing.awaited_phase == Some(ClientPhase::AwaitingInput) {
-            // Do not start the next batch yet: the client's next input or the sequencer will start it.
+            // Hold the buffered commands to batch them with the client's next input. If that is late, the sequencer
+            // starts them.
             return;
         }
         if is_idle && (has_more || state.input.has_ended && !state.is_closing) {

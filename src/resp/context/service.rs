@@ -18,7 +18,7 @@ const OUTAGE_GRACE: Micros = Micros::from_secs(1);
 
 /// How long a node must be partitioned before it closes its non-cluster connections. Closing loses subscribers'
 /// messages, so brief network faults must not trigger it.
-const DISCONNECT_AFTER: Micros = Micros::from_secs(3);
+const PARTITION_CLOSE_DELAY: Micros = Micros::from_secs(3);
 
 const NODE_REMOVED_ERROR: &str =
     "LOADING this node was removed from the cluster: connect to another node";
@@ -28,35 +28,35 @@ impl Context {
         let loading = self.health.loading;
         let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
         // Non-cluster clients need every slot, so a majority in only some groups is not enough.
-        let has_plain = self.listeners.has_plain();
+        let has_plain = self.listeners.has_standalone();
         let trusts_leaders = freshness != Freshness::Unconfirmed;
         let lacks_all =
-            has_plain && (self.is_removed() || self.view.reaches_no_slot(trusts_leaders));
+            has_plain && (self.is_removed() || self.view.reaches_no_quorum(trusts_leaders));
         let lacks_slots = lacks_all || has_plain && self.view.is_in_minority();
         let is_cut_off = lacks_all || lacks_slots && self.view.is_majority_unreachable();
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
         self.health.unavailable_since = since(self.health.unavailable_since, is_out);
-        self.health.plain_unavailable_since =
-            since(self.health.plain_unavailable_since, is_out || lacks_slots);
-        self.health.blocked_since =
-            since(self.health.blocked_since, loading.is_some_and(|it| it.blocks_commands));
-        self.health.cut_off_since = since(self.health.cut_off_since, is_cut_off);
-        self.health.has_served |= freshness == Freshness::Current && !is_out && !is_cut_off;
+        self.health.standalone_down_since =
+            since(self.health.standalone_down_since, is_out || lacks_slots);
+        self.health.loading_wait_since =
+            since(self.health.loading_wait_since, loading.is_some_and(|it| it.blocks_commands));
+        self.health.partitioned_since = since(self.health.partitioned_since, is_cut_off);
+        self.health.was_available |= freshness == Freshness::Current && !is_out && !is_cut_off;
         self.health.refuses_data_commands = lacks_all && self.has_been_cut_off();
     }
 
-    /// When the plain connections are to be closed, unless the outage ends first.
+    /// Returns when a partitioned node closes its non-cluster client connections, unless the partition heals first.
     pub(crate) fn disconnect_deadline(&self) -> Option<Time> {
-        let since = self.health.cut_off_since.filter(|_| self.health.has_served)?;
-        Some(since + DISCONNECT_AFTER)
+        let since = self.health.partitioned_since.filter(|_| self.health.was_available)?;
+        Some(since + PARTITION_CLOSE_DELAY)
     }
 
     /// Returns the connections to close because of a partition: all non-cluster ones, once per outage.
-    pub(crate) fn take_outage_closes(&mut self) -> Vec<ConnectionId> {
-        if !(self.health.has_served && self.has_been_cut_off()) {
+    pub(crate) fn take_connections_to_close(&mut self) -> Vec<ConnectionId> {
+        if !(self.health.was_available && self.has_been_cut_off()) {
             return Vec::new();
         }
-        self.health.has_served = false;
+        self.health.was_available = false;
         let plain = self.connections.iter().filter(|it| it.mode().proxies() && !it.is_closed);
         let plain: Vec<_> = plain.map(|it| it.id).collect();
         if !plain.is_empty() {
@@ -101,13 +101,13 @@ impl Context {
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `update_availability`.
     pub(crate) fn has_majority(&self) -> bool {
         let is_cut_off = self.health.unavailable_since.is_some() && self.health.loading.is_none();
-        !is_cut_off && self.health.cut_off_since.is_none() && !self.view.is_in_minority()
+        !is_cut_off && self.health.partitioned_since.is_none() && !self.view.is_in_minority()
     }
 
     /// Returns the error for a health check, if the outage has exceeded the grace period or is permanent.
     pub(crate) fn outage_error(&self, mode: RedisMode) -> Option<String> {
         let since = match mode {
-            RedisMode::Plain => self.health.plain_unavailable_since,
+            RedisMode::Plain => self.health.standalone_down_since,
             RedisMode::Cluster => self.health.unavailable_since,
         };
         let loading = self.health.loading;
@@ -133,7 +133,7 @@ impl Context {
         let would_wait = (command.id == Id::EXEC || !command.has(Flags::LOADING))
             && !command.is_container()
             && self.health.blocks_commands();
-        let is_held = would_wait && self.is_past_grace_period(self.health.blocked_since);
+        let is_held = would_wait && self.is_past_grace_period(self.health.loading_wait_since);
         match self.outage_error(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, command, &error)),
             // A start script that waits for the first `PONG` must not get it while the node loads.
@@ -149,8 +149,9 @@ impl Context {
     }
 
     fn has_been_cut_off(&self) -> bool {
-        let has_lasted = |since| self.is_removed() || self.now.since(since) >= DISCONNECT_AFTER;
-        self.health.cut_off_since.is_some_and(has_lasted)
+        let has_lasted =
+            |since| self.is_removed() || self.now.since(since) >= PARTITION_CLOSE_DELAY;
+        self.health.partitioned_since.is_some_and(has_lasted)
     }
 
     /// Whether the node was removed from the cluster, so that waiting cannot help.

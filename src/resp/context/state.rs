@@ -8,11 +8,11 @@ use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
 use super::availability::Availability;
-use super::calls::Submitter;
+use super::calls::EmbeddedClient;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{CHUNK_BYTES, Connection, Connections};
-use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, View};
+use crate::node::{Listeners, Outages, Parameter, RedisMode, Settings, TopologyView};
 use crate::plan::Steps;
 use crate::protocol::{MemoryBudget, Verdict};
 use crate::stats::Stats;
@@ -24,11 +24,11 @@ const LOCAL_ID_BITS: u32 = 40;
 pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) listeners: Listeners,
-    pub(crate) view: View,
+    pub(crate) view: TopologyView,
     pub(crate) outages: Outages,
     /// The map in `view` gives all slots to one group.
     pub(crate) is_single_group: bool,
-    /// The feature rules of the newest cluster version that is in force, or is about to be.
+    /// The features and behaviours of the newest cluster version that is in force, or is about to be.
     pub(crate) rules: Rules,
     /// The settings that the cluster has stored, without invalid values.
     pub(crate) stored: ClusterSettings,
@@ -37,7 +37,7 @@ pub(crate) struct Context {
     pub(crate) now: Time,
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
-    pub(crate) calls: Submitter,
+    pub(crate) calls: EmbeddedClient,
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) postponed: PostponedClients,
@@ -64,31 +64,31 @@ pub(crate) struct PostponedClients {
 pub(crate) struct FlowControl {
     /// The connections that have copied bytes in this event-loop turn, and continue in the next.
     pub(super) copying_connections: Vec<ConnectionId>,
-    /// The connections whose input is paused because of unread replies. They are rechecked at `check_at`.
+    /// The connections whose input is paused because of unread replies. They are rechecked at `recheck_paused_at`.
     pub(super) paused_connections: BTreeSet<ConnectionId>,
-    pub(crate) check_at: Option<Time>,
+    pub(crate) recheck_paused_at: Option<Time>,
     /// The time until which this core reports a shortage of the memory budget.
-    pub(crate) shortage_until: Time,
+    pub(crate) memory_short_until: Time,
     /// Whether another core reports a shortage of the memory budget.
-    pub(crate) shortage_elsewhere: bool,
+    pub(crate) other_core_lacks_memory: bool,
 }
 
 impl FlowControl {
     /// Whether a connection may copy more bytes in this event-loop turn.
     pub(crate) const fn has_copy_budget(state: &Connection) -> bool {
-        state.copied_bytes < CHUNK_BYTES
+        state.copied_this_turn < CHUNK_BYTES
     }
 
     pub(crate) fn record_copied(&mut self, state: &mut Connection, bytes: usize) {
-        if state.copied_bytes == 0 {
+        if state.copied_this_turn == 0 {
             self.copying_connections.push(state.id);
         }
-        state.copied_bytes += bytes.max(1);
+        state.copied_this_turn += bytes.max(1);
     }
 }
 
 impl Context {
-    pub(crate) fn new(settings: Settings, view: View) -> Self {
+    pub(crate) fn new(settings: Settings, view: TopologyView) -> Self {
         let budget = MemoryBudget::new(settings.memory_max);
         Self {
             listeners: Listeners::new(&settings),
@@ -101,7 +101,7 @@ impl Context {
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
-            calls: Submitter::new(&settings, &budget),
+            calls: EmbeddedClient::new(&settings, &budget),
             stats: Stats::new(settings.core, settings.smp),
             outbox: Outbox::default(),
             postponed: PostponedClients::default(),
@@ -190,7 +190,7 @@ impl Context {
     }
 
     #[inline]
-    pub(crate) fn seems_down(&self, slot: Slot) -> bool {
+    pub(crate) fn slot_seems_down(&self, slot: Slot) -> bool {
         self.outages.is_slot_down(&self.view, slot)
     }
 
@@ -198,12 +198,12 @@ impl Context {
     pub(crate) fn keyless_call_slot(&self, mode: RedisMode) -> Slot {
         let steps = self.new_steps(mode, 0);
         let first = steps.first_served_slot(0).unwrap_or_default();
-        if !self.seems_down(first) {
+        if !self.slot_seems_down(first) {
             return first;
         }
         let next = |slot: &Slot| steps.first_served_slot(slot.number() + 1);
         let mut served = std::iter::successors(Some(first), next);
-        served.find(|&slot| !self.seems_down(slot)).unwrap_or(first)
+        served.find(|&slot| !self.slot_seems_down(slot)).unwrap_or(first)
     }
 
     /// An empty list of steps, for a multi-step command to fill.
@@ -216,7 +216,7 @@ impl Context {
             redis_mode,
             database,
             free_budget: self.budget.available_bytes(),
-            string_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
+            bulk_len_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
             has_later_command: false,
             is_exclusive: false,
             rules: self.rules,

@@ -18,7 +18,7 @@ use crate::node::{Parameter, ParameterChange};
 use crate::plan::{Access, AccessMode, Plan, ScriptSource, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
-/// A byte that occurs only in the version token of a missing key, for which `WATCH` has left a mark in its group.
+/// A byte that occurs only in the `WATCH` version of a missing key, for which its group stores a placeholder.
 const MISSING_KEY_MARK: u8 = b'.';
 
 /// A placeholder connection ID that no client ever has.
@@ -44,7 +44,7 @@ impl Context {
         args: Args<'_>,
     ) -> Result<(usize, ReplyShape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
-        let needs_call = args.is_long()
+        let needs_call = args.is_long_command()
             || access.mode == AccessMode::LoggedRead
             || self.calls.client.limits_strings() && command.id == Id::APPEND;
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
@@ -62,7 +62,7 @@ impl Context {
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
     }
 
-    /// Submits the call made of `head` and `args`, routed by its key if given, or else by its slot.
+    /// Submits the encoded prefix `head` and `args` as one request, routed by `key` if given, or else by `slot`.
     fn submit_arguments(
         &mut self,
         slot: Slot,
@@ -71,7 +71,7 @@ impl Context {
         args: Args<'_>,
         reads: bool,
     ) -> Result<usize, CommandError> {
-        if args.is_long() {
+        if args.is_long_command() {
             return self.submit_call(slot, build_call(head.to_vec(), args), reads);
         }
         let call = match key {
@@ -125,8 +125,8 @@ impl Context {
         Some(cached)
     }
 
-    /// Submits the call made of the head in `calls.buffer` and `args`.
-    pub(crate) fn submit_buffer(
+    /// Submits a request made of the encoded prefix in `calls.buffer`, followed by `args`.
+    pub(crate) fn submit_buffered_call(
         &mut self,
         slot: Slot,
         args: Args<'_>,
@@ -146,7 +146,7 @@ impl Context {
     /// Marks a submitted single-group call as in flight, or rejects its command if the submission failed.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(crate) fn begin_plain_call(
+    pub(crate) fn mark_call_in_flight(
         &mut self,
         state: &mut Connection,
         command: &'static Command,
@@ -201,8 +201,8 @@ impl Context {
         self.calls.pending[ticket] = Some(pending);
     }
 
-    /// Removes the marks that `WATCH` left for missing keys, because no `EXEC` will follow. The calls are
-    /// fire-and-forget: if one is lost, its marks expire.
+    /// Removes the placeholders that `WATCH` stored in groups for nonexistent keys, because no `EXEC` will follow. The
+    /// requests are fire-and-forget: if one is lost, its placeholders expire.
     pub(crate) fn unwatch(&mut self, watched: &[WatchedKey]) {
         let mut calls = BTreeMap::new();
         for WatchedKey { key, version, .. } in
@@ -213,22 +213,22 @@ impl Context {
             push_argument(call, version);
         }
         for (slot, call) in calls {
-            self.send_unawaited(slot, &call);
+            self.fire_and_forget(slot, &call);
         }
     }
 
     /// Sends a write and ignores its outcome.
-    pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
+    pub(crate) fn fire_and_forget(&mut self, slot: Slot, call: &[u8]) {
         let native = client::Command::CallSlot { slot, call, reads: false };
         let ticket = self.submit(native, Some(slot));
-        // A client's next command must not depend on this unrelated call having run.
+        // End the ordered chain of requests, so that a client's next command does not depend on this unrelated write.
         self.calls.client.break_chain();
         let Ok(ticket) = ticket else { return };
-        self.put_in_flight(ticket, self.clientless_call(AccessMode::Write.on_slot(slot)));
+        self.put_in_flight(ticket, self.background_pending(AccessMode::Write.on_slot(slot)));
     }
 
     /// The [`Pending`] of a call that no client waits for.
-    pub(crate) fn clientless_call(&self, access: Access) -> Pending {
+    pub(crate) fn background_pending(&self, access: Access) -> Pending {
         Pending {
             connection: NO_CONNECTION,
             index: 0,
@@ -249,11 +249,11 @@ pub(crate) fn build_call(head: Vec<u8>, args: Args<'_>) -> Rope {
     call
 }
 
-/// Overwrites `call` with the prefix of a command's arguments: its scope, and its name in upper case.
+/// Overwrites `call` with the start of an encoded command: its `Scope` (such as the database) and upper-case name.
 pub(crate) fn write_call_prefix(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
-    // Write only the container's name, because a subcommand's name is among the arguments.
+    // For a subcommand, write only its parent command's name, because its own name is among the arguments.
     let command = if command.is_subcommand() { command.id.command().container() } else { command };
     push_argument(call, command.name.as_bytes());
     let name = call.len() - command.name.len();

@@ -48,19 +48,21 @@ impl Gateway {
             MessageBody::Response { ticket, response } => self.handle_response(ticket, response),
             MessageBody::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
             MessageBody::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
-            MessageBody::HasTrackers(tracks) => {
+            MessageBody::HasTrackingClients(tracks) => {
                 self.tracker.set_core_tracking(&mut self.cx, from, tracks);
             }
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
-            MessageBody::Barrier(number) => {
-                self.cx.send_to(from, MessageBody::BarrierPassed(number));
+            MessageBody::TrackingBarrier(number) => {
+                self.cx.send_to(from, MessageBody::TrackingBarrierAck(number));
             }
-            MessageBody::BarrierPassed(number) => self.tracking_barriers.mark_caught_up(number),
+            MessageBody::TrackingBarrierAck(number) => {
+                self.tracking_barriers.mark_caught_up(number);
+            }
             MessageBody::Invalidations { source, target, stale_keys } => {
                 self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale_keys);
             }
             MessageBody::RedirectBroken { source, target } => {
-                target_gone(&mut self.cx, source, target)
+                target_gone(&mut self.cx, source, target);
             }
         }
     }
@@ -132,7 +134,8 @@ impl Gateway {
         for client in clients().filter(|client| !client.is_closed) {
             let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.watchers);
             let calls = watchers.filter(|it| !it.key_positions.is_empty()).map(|it| &it.command);
-            for call in calls.chain(client.blocking.in_group.iter().map(|it| &it.wait.command)) {
+            for call in calls.chain(client.blocking.single_group.iter().map(|it| &it.wait.command))
+            {
                 blocking_counts.add_call_keys(client.modes.database, call);
             }
         }
@@ -144,7 +147,7 @@ impl Gateway {
             clients: clients().filter(|client| !client.is_closed).count(),
             blocked_clients: clients().filter(|client| client.is_blocked()).count(),
             client_bytes: clients().map(Connection::memory_usage).sum(),
-            max_buffers: (
+            largest_client_buffers: (
                 clients().map(|client| client.input.backlog()).max().unwrap_or(0),
                 clients().map(|client| client.replies.unread_bytes()).max().unwrap_or(0),
             ),

@@ -6,7 +6,7 @@ use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
     CHUNK_BYTES, ClientPhase, Connection, ExecutionInfo, LongReply, Pending, ReplyShape,
-    UNREAD_MAX, WaitStep,
+    UNREAD_MAX, WaitOutcome,
 };
 use crate::context::{DropReason, FlowControl, Output};
 use crate::gateway::Gateway;
@@ -48,7 +48,7 @@ impl Gateway {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
-            self.cx.calls.long_calls.release_charge(ticket);
+            self.cx.calls.long_calls.release_memory(ticket);
             self.cx.outages.record(&self.cx.view, pending.access.call_slot, &completion.outcome);
             if pending.shape == ReplyShape::Watcher {
                 let outcome = reply_or_failure(&completion.outcome).map(<[u8]>::to_vec);
@@ -98,7 +98,7 @@ impl Gateway {
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
-            if matches!(pending.shape, ReplyShape::Step { .. } | ReplyShape::ToSequencer(_)) {
+            if matches!(pending.shape, ReplyShape::JobStep { .. } | ReplyShape::ToSequencer(_)) {
                 let outcome = reply_or_failure(&completion.outcome);
                 let outcome =
                     outcome.map(|it| SharedBytes::with_budget(it.to_vec(), &self.cx.budget));
@@ -108,9 +108,9 @@ impl Gateway {
                 continue;
             }
             if pending.is_blocking() {
-                let progress = WaitStep::from_outcome(&completion.outcome);
+                let progress = WaitOutcome::from_outcome(&completion.outcome);
                 current = None;
-                self.advance_wait(ticket, pending, progress);
+                self.advance_blocked_command(ticket, pending, progress);
                 continue;
             }
             if current.as_ref().is_none_or(|state| state.id != pending.connection) {
@@ -158,15 +158,20 @@ impl Gateway {
         // The command has run, so only a read may still fail for lack of memory: a write must get its reply.
         let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::LoggedRead);
         let fetching = self.cx.calls.client.fetching();
-        self.cx.calls.fetch_charge = self.cx.budget.charge(fetching);
+        self.cx.calls.long_reply_memory = self.cx.budget.charge(fetching);
         let reply = if is_read && !self.cx.budget.can_fit(buffer.len()) {
             Err(Refusal::OverBudget.into())
         } else {
             Ok(SharedBytes::with_budget(buffer, &self.cx.budget).slice(range))
         };
         if pending.is_blocking() {
-            let (reply, is_recorded) = (reply.expect("it is no read"), number == Applied::SERVED);
-            return self.advance_wait(ticket, pending, WaitStep::Replied { reply, is_recorded });
+            let (reply, is_stored_in_group) =
+                (reply.expect("it is no read"), number == Applied::SERVED);
+            return self.advance_blocked_command(
+                ticket,
+                pending,
+                WaitOutcome::Replied { reply, is_stored_in_group },
+            );
         }
         record_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
@@ -185,10 +190,10 @@ impl Gateway {
         }
     }
 
-    /// Passes a reply that has a buffer of its own to its client, its multi-step command or the sequencer.
+    /// Passes an owned reply to its receiver: a client, a multi-request job, or the pipeline `Sequencer`.
     fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
         match pending.shape {
-            ReplyShape::Step { job_id, step } => {
+            ReplyShape::JobStep { job_id, step } => {
                 return self.router.handle_step(&mut self.cx, job_id, step, reply, pending);
             }
             ReplyShape::ToSequencer(call) => {
@@ -215,7 +220,7 @@ impl Gateway {
     }
 
     /// Handles the outcome of a step of a blocking command, or of pushing its elements back.
-    fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: WaitStep) {
+    fn advance_blocked_command(&mut self, ticket: usize, pending: Pending, progress: WaitOutcome) {
         match self.pops.push_backs.remove(&ticket) {
             Some(it) => self.pops.advance_push_back(&mut self.cx, ticket, it, progress),
             None => {
@@ -227,13 +232,16 @@ impl Gateway {
     /// Returns the next output for a connection that needs flushing: its replies, and then perhaps its close.
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
         let mut state = self.cx.connections.get_mut(connection)?;
-        if let Some(redirection) = state.redirection_mut().filter(|it| !it.unsent.is_empty()) {
-            let (target, unsent) = (redirection.target, std::mem::take(&mut redirection.unsent));
+        if let Some(redirection) =
+            state.tracking_redirect_mut().filter(|it| !it.unsent_invalidations.is_empty())
+        {
+            let (target, unsent) =
+                (redirection.target, std::mem::take(&mut redirection.unsent_invalidations));
             self.tracker.redirect_invalidations(&mut self.cx, connection, target, unsent);
             return self.next_output(connection);
         }
         // The reply to a write waits for its invalidations, because the client would look into its cache at once.
-        if state.is_at_barrier() {
+        if state.awaits_invalidations() {
             return None;
         }
         let replies = &state.replies;
@@ -266,7 +274,7 @@ impl Gateway {
     fn needs_chunking(&self, connection: ConnectionId) -> bool {
         let state = self.cx.connections.get(connection).expect("the caller found it");
         let bytes = state.replies.out.len();
-        let is_ahead = self.cx.is_stuck(state) && !state.receives_pushes();
+        let is_ahead = self.cx.is_client_stuck(state) && !state.receives_pushes();
         !state.replies.chunked_output.is_empty()
             || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
                 && bytes <= self.cx.budget.available_bytes()

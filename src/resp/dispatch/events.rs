@@ -15,7 +15,7 @@ use crate::commands::{announce_changes, serve_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
 use crate::context::{DropReason, Loading, Output};
 use crate::gateway::Gateway;
-use crate::node::{ChangeStamp, NodeStats, Parameter, ParameterChange, RedisMode, View};
+use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
 use crate::plan::{CrossGroupPolicy, OrderScope};
 use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
@@ -23,7 +23,7 @@ use crate::stats::{CrossGroupTotals, GatewayTotals};
 
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
-    pub fn update_view(&mut self, view: View) {
+    pub fn update_view(&mut self, view: TopologyView) {
         self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.stats.state_bytes);
         self.sentinel.update_view(&self.cx, &view);
         let before = std::mem::replace(&mut self.cx.view, view).map;
@@ -40,10 +40,10 @@ impl Gateway {
     }
 
     /// Sets the cluster version that is in force, or will be in a moment. The default is the newest version.
-    pub fn set_version(&mut self, version: ClusterVersion) {
+    pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         if self.cx.rules.has_rehearsals() {
-            self.router.coordination.trial_rules.set(self.cx.rules);
+            self.router.coordination.trial_run_rules.set(self.cx.rules);
         }
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
         let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
@@ -56,7 +56,7 @@ impl Gateway {
         let limits =
             [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryBufferMax, command_max)];
         for (parameter, bytes) in limits {
-            let (value, stamp) = (bytes.cast_signed(), ChangeStamp(Time(0), 0));
+            let (value, stamp) = (bytes.cast_signed(), ChangeTime(Time(0), 0));
             self.cx.change_parameter(ParameterChange { parameter, value, stamp, is_local: false });
         }
     }
@@ -71,14 +71,14 @@ impl Gateway {
     }
 
     /// Sets the bytes of long commands and replies that the other cores hold, and returns this core's.
-    pub fn sync_budget(&mut self, elsewhere: usize) -> usize {
+    pub fn sync_memory_usage(&mut self, elsewhere: usize) -> usize {
         self.cx.budget.used_by_other_cores = elsewhere;
         self.cx.budget.used()
     }
 
     /// Sets whether another core is short of memory for long commands and replies, and returns whether this one is.
     pub fn sync_memory_shortage(&mut self, elsewhere: bool) -> bool {
-        self.cx.flow_control.shortage_elsewhere = elsewhere;
+        self.cx.flow_control.other_core_lacks_memory = elsewhere;
         self.cx.has_memory_shortage()
     }
 
@@ -109,13 +109,13 @@ impl Gateway {
     }
 
     /// Returns the current view of the cluster.
-    pub const fn view(&self) -> &View {
+    pub const fn view(&self) -> &TopologyView {
         &self.cx.view
     }
 
     /// Presents the cluster as a standalone Redis on `address`, regardless of [`Settings::proxies`](crate::Settings).
-    pub fn add_plain_listener(&mut self, address: SocketAddr) {
-        self.cx.listeners.add_plain(address);
+    pub fn add_standalone_listener(&mut self, address: SocketAddr) {
+        self.cx.listeners.add_standalone(address);
     }
 
     /// Accepts a new client connection. `elsewhere` is the number of clients on the node's other cores.
@@ -189,13 +189,13 @@ impl Gateway {
     pub fn tick(&mut self, now: Time) {
         self.cx.advance_time(now);
         self.cx.update_availability(self.acl.users_freshness());
-        for connection in self.cx.take_outage_closes() {
+        for connection in self.cx.take_connections_to_close() {
             self.input_ended(connection, now);
         }
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.update_fetch_budget();
         self.cx.calls.client.handle_timeout(self.cx.now);
-        self.router.send_delayed(&mut self.cx);
+        self.router.send_delayed_steps(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
         if self.router.merger.mark_overdue_batches(self.cx.now) {
             self.router.handle_outages(&mut self.cx);
@@ -208,7 +208,7 @@ impl Gateway {
         self.pops.finish_probed_replies(&mut self.cx);
         self.pops.retry_push_backs(&mut self.cx);
         if self.scripts.loader.resume() {
-            self.cx.release_postponed();
+            self.cx.retry_postponed_commands();
         }
         if self.cx.check_clients() {
             self.pops.abandon_overdue_waits(&mut self.cx);
@@ -227,7 +227,7 @@ impl Gateway {
             self.cx.postponed.retry_at,
             self.cx.next_client_check(),
             self.cx.disconnect_deadline(),
-            self.cx.flow_control.check_at,
+            self.cx.flow_control.recheck_paused_at,
             self.cx.has_pending_copies().then_some(self.cx.now),
             self.pops.deadline(),
             self.router.deadline(),
@@ -310,12 +310,12 @@ impl Gateway {
 
     /// Returns the driver's next action, if any. `INFO` gets the node's statistics from the last view.
     pub fn poll(&mut self) -> Option<Output> {
-        let stats = self.view_stats();
+        let stats = self.cached_node_stats();
         self.poll_with_stats(&|| stats)
     }
 
     /// Returns the statistics from the last view. Core 0 reports those of the whole node, and the other cores none.
-    fn view_stats(&self) -> NodeStats {
+    fn cached_node_stats(&self) -> NodeStats {
         if self.cx.settings.core == 0 { self.cx.view.stats } else { NodeStats::default() }
     }
 
@@ -324,15 +324,15 @@ impl Gateway {
     pub fn poll_with_stats(&mut self, stats: &dyn Fn() -> NodeStats) -> Option<Output> {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
-            if self.cx.calls.long_calls.has_new() {
+            if self.cx.calls.long_calls.has_new_calls() {
                 let cx = &mut self.cx;
-                cx.calls.long_calls.submit_new(&mut cx.calls.client, &cx.budget, cx.now);
+                cx.calls.long_calls.submit_new_calls(&mut cx.calls.client, &cx.budget, cx.now);
             }
             if let Some(action) = self.cx.calls.client.poll_action() {
                 return Some(Output::ClientIo(action));
             }
             if let Some(command) = self.cx.calls.client.take_parked() {
-                self.cx.requeue_parked(command);
+                self.cx.requeue_unexecuted(command);
                 continue;
             }
             if !self.cx.calls.client.script_notes().is_empty() || !self.cx.script_events.is_empty()
@@ -343,8 +343,8 @@ impl Gateway {
                 self.process_completions();
                 continue;
             }
-            while let Some(message) = self.cx.outbox.messages.pop_front() {
-                self.pubsub.publish_held(&mut self.cx, message);
+            while let Some(message) = self.cx.outbox.ready_publishes.pop_front() {
+                self.pubsub.publish_deferred(&mut self.cx, message);
             }
             if let Some((popped, pending)) = self.router.popped_replies.pop() {
                 self.pops.handle_popped(&mut self.cx, &mut self.tracker, popped, pending);
@@ -375,8 +375,8 @@ impl Gateway {
                 self.router.handle_outages(&mut self.cx);
                 continue;
             }
-            if self.router.merger.is_due() {
-                self.router.send_merged(&mut self.cx);
+            if self.router.merger.needs_batching() {
+                self.router.advance_commit_batches(&mut self.cx);
                 continue;
             }
             if self.monitors.flush(&mut self.cx) {
@@ -419,11 +419,11 @@ impl Gateway {
 
     /// Makes cross-group commands atomic, which needs cluster version 4. The driver must then call
     /// [`resolve_abandoned`](Self::resolve_abandoned).
-    pub const fn commit_cross_group(&mut self) {
+    pub const fn enable_cross_group_txns(&mut self) {
         self.router.policy.cross_group = CrossGroupPolicy::Atomic;
     }
 
-    /// Reverts to splitting cross-group commands, because the cluster turned out to have an earlier version.
+    /// Reverts to non-atomic, per-slot execution of cross-group commands, because the cluster version is too old.
     pub const fn split_cross_group(&mut self) {
         if matches!(self.router.policy.cross_group, CrossGroupPolicy::Atomic) {
             self.router.policy.cross_group = CrossGroupPolicy::Split;
@@ -431,13 +431,13 @@ impl Gateway {
     }
 
     /// Finishes the abandoned transactions among `unfinished`, which this core's reactor reports. Every gateway must
-    /// call this a few times a second if any gateway [commits](Self::commit_cross_group) across groups.
+    /// call this a few times a second if any gateway [commits](Self::enable_cross_group_txns) across groups.
     #[doc(hidden)]
     pub fn resolve_abandoned(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
         self.cx.advance_time(now);
         self.router.resolve_abandoned(&mut self.cx, unfinished);
         self.router.coordination.key_copy_cache.expire(now);
-        self.router.coordination.charge_cache();
+        self.router.coordination.charge_key_cache();
     }
 
     /// Checks the connections' queues, the locked batches and the commits. For tests, once `poll` has returned `None`.
@@ -450,7 +450,7 @@ impl Gateway {
         self.router.check_invariants(&self.cx);
     }
 
-    /// The counters of this gateway's work across groups.
+    /// Returns this gateway's counters of cross-group transactions and ordered pipeline commands.
     pub fn cross_group_totals(&self) -> CrossGroupTotals {
         let ordered_commands = self.cx.stats.ordered_commands;
         CrossGroupTotals { ordered_commands, ..self.router.coordination.totals() }
@@ -463,7 +463,7 @@ impl Gateway {
 
     /// Whether the pipelined commands of plain clients keep their order between slots.
     pub fn orders_pipelines(&self) -> bool {
-        self.cx.listeners.has_plain()
+        self.cx.listeners.has_standalone()
             && self.router.pipeline_order(&self.cx, RedisMode::Plain) != OrderScope::None
     }
 
@@ -483,21 +483,22 @@ impl Gateway {
         self.tracking_barriers.end_turn();
     }
 
-    /// Enables read-your-writes for caching clients. The driver must then call `take_barrier_read` after polling.
+    /// Enables read-your-writes for caching clients. The driver must then call `take_tracking_read` after polling.
     #[doc(hidden)]
-    pub const fn enable_barriers(&mut self) {
+    pub const fn enable_tracking_barriers(&mut self) {
         self.tracking_barriers.is_enabled = true;
     }
 
-    /// The next read of a tracking barrier, as a frame for this core's reactor, whichever node leads its group.
+    /// Returns the next read that waits for a local replica to apply a caching client's writes. The frame goes to this
+    /// core's reactor, whichever node leads the group.
     #[doc(hidden)]
-    pub fn take_barrier_read(&mut self) -> Option<AlignedBuf> {
+    pub fn take_tracking_read(&mut self) -> Option<AlignedBuf> {
         self.tracking_barriers.take_read()
     }
 
-    /// Handles the reactor's response to a frame from `take_barrier_read`.
+    /// Handles the response to a read from `take_tracking_read`, which a caching client's invalidations wait for.
     #[doc(hidden)]
-    pub fn on_barrier_reply(&mut self, head: &ReplyHead) {
+    pub fn on_tracking_read_reply(&mut self, head: &ReplyHead) {
         self.tracking_barriers.handle_reply(&mut self.cx, head);
     }
 
@@ -509,7 +510,7 @@ impl Gateway {
 
     /// Handles a message from this core's Pub/Sub broker. `INFO` gets the node's statistics from the last view.
     pub fn on_broker_message(&mut self, message: ToGateway, now: Time) {
-        let stats = self.view_stats();
+        let stats = self.cached_node_stats();
         self.on_broker_message_with(message, now, &|| stats);
     }
 

@@ -21,7 +21,7 @@ const HTTP_KEYWORDS: [&[u8]; 2] = [b"post", b"host:"];
 impl Gateway {
     /// Executes one command, or puts it in flight.
     pub(super) fn execute(&mut self, state: &mut Connection, args: Args<'_>) -> Verdict {
-        if state.is_exclusive() && !state.continues_publishing(args) {
+        if state.is_exclusive() && !state.is_consecutive_publish(args) {
             return Verdict::Wait;
         }
         if state.prefetch.as_ref().is_some_and(|prefetch| prefetch.is_answered) {
@@ -92,7 +92,7 @@ impl Gateway {
         let run = execution_mode(resolved.id);
         if matches!(run, ExecutionMode::Exclusive(_)) && !state.all_answered()
             || would_delay_invalidation(state, resolved, args)
-            || !state.batch.held_publishes.is_empty() && may_run_script(state, resolved)
+            || !state.batch.deferred_publishes.is_empty() && may_run_script(state, resolved)
         {
             return Verdict::Wait;
         }
@@ -113,7 +113,9 @@ impl Gateway {
             (ExecutionMode::Immediate(run) | ExecutionMode::Exclusive(run), _) => {
                 self.run_handler(state, resolved, run, args)
             }
-            (ExecutionMode::Keyed, _) => self.router.run_keyed(&mut self.cx, state, resolved, args),
+            (ExecutionMode::Keyed, _) => {
+                self.router.run_key_command(&mut self.cx, state, resolved, args)
+            }
         };
         self.after_command(state, Some(resolved), args, status)
     }
@@ -143,7 +145,7 @@ impl Gateway {
     ) -> Verdict {
         match (status, command) {
             (Verdict::Wait, Some(command)) if state.tracking.is_some() => {
-                self.tracker.track_attempt(state, command, args);
+                self.tracker.track_blocking_read(state, command, args);
                 return status;
             }
             (Verdict::Wait, _) => return status,
@@ -163,12 +165,13 @@ impl Gateway {
             _ => _ = self.cx.stats.record_error(state),
         }
         if state.prefetch.take().is_some() {
-            // Drop the snapshot of the libraries: the command may have been rejected before it could validate it.
+            // Drop the connection's copy of the function libraries: a rejected command may not have checked that it is
+            // current.
             state.libraries = None;
             end_cross_group_wait(&mut self.cx, state.blocking.cross_group.take());
         }
         if state.tracking.is_some() {
-            let scripts_report = self.router.plan_context(&self.cx, state).reports_reads();
+            let scripts_report = self.router.plan_context(&self.cx, state).reports_read_keys();
             self.tracker.record_reads(state, command, args, status, scripts_report);
         }
         if state.replies.mode != ReplyMode::Off {
@@ -194,7 +197,7 @@ fn may_write(state: &Connection, command: &'static Command) -> bool {
 fn may_run_script(state: &Connection, command: &'static Command) -> bool {
     match &state.multi.queued {
         Some(transaction) => {
-            command.id == Id::EXEC && transaction.keyed_work.has_trait(Traits::ANY_KEYS)
+            command.id == Id::EXEC && transaction.key_commands.has_flag(Traits::ANY_KEYS)
         }
         None => command.runs_script() || command.id == Id::ONCE,
     }
@@ -214,7 +217,8 @@ fn would_delay_invalidation(state: &Connection, command: &'static Command, args:
     let is_in_pieces = command.id == Id::EXEC
         && state.multi.queued.as_ref().is_some_and(|it| !it.keyless_commands.is_empty());
     state.is_writing()
-        && (is_in_pieces || reads && keys::find(command, args).any(|key| tracking.would_track(key)))
+        && (is_in_pieces
+            || reads && keys::command_keys(command, args).any(|key| tracking.would_track(key)))
 }
 
 /// Whether a command is executed at once, not queued, after `MULTI`.
@@ -238,7 +242,7 @@ fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static
 
 impl Connection {
     /// Whether the command continues a run of `PUBLISH` commands. It need not wait, because the broker keeps their order.
-    fn continues_publishing(&self, args: Args<'_>) -> bool {
+    fn is_consecutive_publish(&self, args: Args<'_>) -> bool {
         self.batch.in_flight < IN_FLIGHT_COMMANDS_MAX
             && self.last_command.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
     }

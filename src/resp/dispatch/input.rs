@@ -10,7 +10,7 @@ use crate::connection::{
 use crate::context::{FlowControl, Output};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::plan::Routing;
+use crate::plan::BatchRouting;
 use crate::protocol::{Args, IN_PLACE_LIMITS, Verdict};
 
 const NO_LOGIN_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
@@ -94,7 +94,7 @@ impl Gateway {
         parser: &RequestParser,
         bytes: &[u8],
     ) -> usize {
-        let (taken, stream) = parser.stream_rest().expect("the caller has looked");
+        let (taken, stream) = parser.switch_to_streaming().expect("the caller has looked");
         let (long, error) =
             LongCommand::begin(Args::new(parser, bytes), stream, self.size_limits());
         state.input.long_command = Some(Box::new(long));
@@ -113,7 +113,7 @@ impl Gateway {
                 Ok(Some(rejection)) => self.reject_oversized(state, rejection),
                 Ok(None) => break,
                 Err(error) => {
-                    self.fail_protocol(state, error);
+                    self.close_on_protocol_error(state, error);
                     return (bytes.len(), false);
                 }
             }
@@ -148,7 +148,7 @@ impl Gateway {
     }
 
     /// Answers a protocol error and closes the connection, because the start of the next command cannot be found.
-    fn fail_protocol(&mut self, state: &mut Connection, error: ProtocolError) {
+    fn close_on_protocol_error(&mut self, state: &mut Connection, error: ProtocolError) {
         let lacks_login = state.auth.login.is_none();
         state.replies.error(&match error {
             ProtocolError::InvalidCount if lacks_login => {
@@ -166,13 +166,13 @@ impl Gateway {
     /// Executes the commands in `bytes` until one has to wait. Returns how many bytes were consumed.
     fn execute_batch(&mut self, state: &mut Connection, bytes: &[u8]) -> usize {
         let mut taken = 0;
-        if state.batch.in_flight > 0 || state.is_at_barrier() {
+        if state.batch.in_flight > 0 || state.awaits_invalidations() {
             return taken;
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
         let map = (!self.cx.is_single_group).then_some(&self.cx.view.map);
-        state.batch.open(self.router.pipeline_order(&self.cx, state.mode()), map);
+        state.batch.start_accepting(self.router.pipeline_order(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.chains_next_command());
@@ -213,7 +213,7 @@ impl Gateway {
                 Err(error) => error == ProtocolError::InvalidLength,
             };
             match step {
-                _ if is_long && is_known && parser.stream_rest().is_some() => {
+                _ if is_long && is_known && parser.switch_to_streaming().is_some() => {
                     let begun = std::mem::take(&mut parser);
                     // A long command runs alone, so it waits for the commands in flight.
                     if state.batch.in_flight > 0 {
@@ -237,7 +237,7 @@ impl Gateway {
                     }
                     taken += length;
                 }
-                Err(error) => self.fail_protocol(state, error),
+                Err(error) => self.close_on_protocol_error(state, error),
             }
         }
         self.cx.calls.client.chain(false);
@@ -249,8 +249,8 @@ impl Gateway {
         }
         state.input.parser = parser;
         state.save_batch_for_retry(&bytes[..taken]);
-        state.batch.close();
-        if state.batch.routing() == Routing::Locked {
+        state.batch.stop_accepting();
+        if state.batch.routing() == BatchRouting::Locked {
             self.router.sequencer.add_pipeline(state.id);
         }
         taken

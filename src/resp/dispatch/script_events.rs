@@ -19,7 +19,7 @@ impl Gateway {
             match script_event {
                 ScriptNote::CommandStats { name, calls, failed_calls } => {
                     if let Some(command) = Command::by_full_name(name) {
-                        self.cx.stats.statistics.record_nested(command, calls, failed_calls);
+                        self.cx.stats.statistics.record_nested_calls(command, calls, failed_calls);
                     }
                 }
                 ScriptNote::Denied { client, user, reason, object } => {

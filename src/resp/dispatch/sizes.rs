@@ -11,9 +11,9 @@ use crate::context::Context;
 use crate::protocol::{Args, KeyError, ONCE_INNER_INDEX, keys};
 
 /// The size in bytes of the largest command that carries no data. Its handler may copy and keep its arguments.
-const CONTROL_COMMAND_MAX: usize = 8 << 20;
+const NON_DATA_COMMAND_MAX: usize = 8 << 20;
 
-const CONTROL_COMMAND_TOO_LARGE: &str =
+const NON_DATA_COMMAND_TOO_LARGE: &str =
     "ERR the arguments are too long for this command: 1 MiB each, and 8 MiB together";
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
 const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
@@ -28,7 +28,7 @@ pub(super) fn check_sizes(
     command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    if args.is_long() || !cx.rules.has_long_values() {
+    if args.is_long_command() || !cx.rules.has_long_values() {
         check_all_sizes(cx, state, command, args)
     } else {
         Ok(())
@@ -45,10 +45,10 @@ fn check_all_sizes(
     // Earlier releases accept an empty key only inside a transaction, and their tools do not expect one.
     let takes_empty =
         cx.rules.has_long_values() || command.runs_script() || state.multi.queued.is_some();
-    for key in keys::find(command, args) {
+    for key in keys::command_keys(command, args) {
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY.into()),
-            length if length > LONG_KEY_MAX && args.is_long() => {
+            length if length > LONG_KEY_MAX && args.is_long_command() => {
                 return Err(KeyError::TooLong(length).text());
             }
             _ => {}
@@ -60,7 +60,7 @@ fn check_all_sizes(
         return Err(ABOVE_MAXMEMORY.into());
     }
     let is_short =
-        || args.size() <= CONTROL_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
+        || args.size() <= NON_DATA_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
     match command.id {
         Id::ONCE => match Command::named(args.at(ONCE_INNER_INDEX))
             .map(|it| it.resolve_subcommand(args.get(ONCE_INNER_INDEX + 1)))
@@ -75,6 +75,6 @@ fn check_all_sizes(
         Id::ECHO | Id::PING | Id::WATCH => Ok(()),
         _ if command.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
         id if id.is_keyed() || command.runs_script() || command.publishes() || is_short() => Ok(()),
-        _ => Err(CONTROL_COMMAND_TOO_LARGE.into()),
+        _ => Err(NON_DATA_COMMAND_TOO_LARGE.into()),
     }
 }

@@ -50,7 +50,7 @@ impl Gateway {
             };
             (writes, rest) = (script.access_mode == AccessMode::Write, script_args);
             if let Some((transaction, source)) = state.multi.queued.as_mut().zip(script.source) {
-                transaction.add_source(source);
+                transaction.add_script_source(source);
             }
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
@@ -61,10 +61,10 @@ impl Gateway {
                 transaction.add_call(resolved, args, head, rest, slots);
             }
             id if !matches!(id, Id::Transaction(_))
-                && keys::find(resolved, args).next().is_some() =>
+                && keys::command_keys(resolved, args).next().is_some() =>
             {
                 write_call_prefix(mode.scope_of(command, transaction.database), command, head);
-                let slots = keys::find(resolved, args).map(Slot::of_key);
+                let slots = keys::command_keys(resolved, args).map(Slot::of_key);
                 transaction.add_call(resolved, args, head, rest, slots);
             }
             _ if resolved.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
@@ -99,7 +99,7 @@ impl Gateway {
         }
         let copied = transaction.size() - transaction.long_command_bytes;
         if copied > SHORT_COMMAND_MAX {
-            transaction.keyed_work.memory_charge = self.cx.budget.charge(copied);
+            transaction.key_commands.memory_charge = self.cx.budget.charge(copied);
             if !self.cx.budget.can_fit(1) {
                 return self.cx.reject(state, command, OOM_ERROR);
             }
@@ -151,7 +151,8 @@ impl Gateway {
                 let work = std::mem::take(&mut **work);
                 exec.keyed_call = ExecCall::InFlight;
                 let (cx, shape) = (&mut self.cx, ReplyShape::PartialExec);
-                let status = self.router.begin_work(cx, state, command, shape, plan, work);
+                let status =
+                    self.router.begin_planned_command(cx, state, command, shape, plan, work);
                 if status != Verdict::InFlight {
                     let failure =
                         Failure::Redis(ErrorClass::Invalid, NOT_EXECUTED_ERROR.to_owned());

@@ -45,7 +45,7 @@ impl Gateway {
             }
             self.recheck_permissions(id);
         }
-        self.cx.release_postponed();
+        self.cx.retry_postponed_commands();
         drop(acl);
         self.acl.limit_acl_log(&self.cx);
     }
@@ -56,7 +56,8 @@ impl Gateway {
         // Wake a cross-group wait, because its permissions are checked each time that it runs.
         self.cx.outbox.runnable.extend(state.blocking.cross_group.is_some().then_some(id));
         let Some(user) = state.auth.login.as_ref().map(Login::user) else { return };
-        let call = state.blocking.in_group.as_ref().and_then(|it| arguments_of(&it.wait.command));
+        let call =
+            state.blocking.single_group.as_ref().and_then(|it| arguments_of(&it.wait.command));
         let may_listen = state.subscriber.as_ref().is_none_or(|own| own.is_permitted(user));
         if recheck_calls(user, call).is_err() {
             unblock(&mut self.cx, id, CancelReason::PermissionDenied);

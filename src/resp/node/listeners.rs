@@ -27,7 +27,7 @@ impl RedisMode {
         matches!(self, Self::Plain)
     }
 
-    /// Returns the scope of a single-slot command. A non-cluster client's `SORT` patterns may reach other slots.
+    /// Returns a command's database, and whether it may use other slots, as a non-cluster client's `SORT` patterns may.
     #[inline]
     pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
         let is_across = self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO);
@@ -66,16 +66,16 @@ impl Listeners {
         Self(addresses.map(|address| (address, mode)).collect())
     }
 
-    pub(crate) fn add_plain(&mut self, address: SocketAddr) {
+    pub(crate) fn add_standalone(&mut self, address: SocketAddr) {
         self.0.push((address, RedisMode::Plain));
     }
 
-    pub(crate) fn has_plain(&self) -> bool {
+    pub(crate) fn has_standalone(&self) -> bool {
         self.0.iter().any(|&(_, mode)| mode == RedisMode::Plain)
     }
 
     /// Returns a listener's index among the non-cluster listeners, or 0 for a cluster listener.
-    pub(crate) fn plain_position(&self, listener: Listener) -> usize {
+    pub(crate) fn standalone_index(&self, listener: Listener) -> usize {
         let before = self.0[..listener.index].iter().filter(|it| it.1 == RedisMode::Plain);
         if listener.redis_mode == RedisMode::Plain { before.count() } else { 0 }
     }

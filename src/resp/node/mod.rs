@@ -10,7 +10,7 @@ mod view;
 pub(crate) use listeners::{Listener, Listeners, RedisMode};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
-    BULK_LEN_MAX, ChangeStamp, ClientClass, LOG_LEVELS, Parameter, ParameterChange, Parameters,
+    BULK_LEN_MAX, ChangeTime, ClientClass, LOG_LEVELS, Parameter, ParameterChange, Parameters,
     QUERY_BUFFER_MAX, SIZE_LIMIT_MIN,
 };
 pub(crate) use sentinel::{
@@ -19,4 +19,4 @@ pub(crate) use sentinel::{
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
 pub(crate) use view::host_and_port;
-pub use view::{NodeStats, NodeView, View};
+pub use view::{NodeStats, NodeView, TopologyView};

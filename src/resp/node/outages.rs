@@ -8,11 +8,11 @@ use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Slot};
 use sunstar_client::{Doubt, Outcome, Rejection};
 
-use super::view::View;
+use super::view::TopologyView;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
-    /// The groups that the view shows to lack a majority or a leader.
+    /// The groups that lack a majority or a leader, according to this node's view of the cluster.
     down_in_view: VecSet<GroupId>,
     /// The groups whose last call has ended without an answer.
     unresponsive_groups: VecSet<GroupId>,
@@ -28,7 +28,7 @@ impl Outages {
     }
 
     #[inline]
-    pub(crate) fn is_slot_down(&self, view: &View, slot: Slot) -> bool {
+    pub(crate) fn is_slot_down(&self, view: &TopologyView, slot: Slot) -> bool {
         !self.is_empty() && self.is_down(view.group_of(slot))
     }
 
@@ -36,7 +36,7 @@ impl Outages {
         self.down_in_view.contains(&group) || self.unresponsive_groups.contains(&group)
     }
 
-    pub(crate) fn update_view(&mut self, view: &View) {
+    pub(crate) fn update_view(&mut self, view: &TopologyView) {
         self.unresponsive_groups.retain(|&group| view.map.group(group).is_some());
         let mut reported = VecSet::new();
         let groups = if view.has_node_down() { &view.map.groups[..] } else { &[] };
@@ -49,7 +49,12 @@ impl Outages {
 
     /// Learns from a call's outcome whether its group answers. `slot`: where the call was sent, if that is known.
     #[inline]
-    pub(crate) fn record(&mut self, view: &View, slot: Option<Slot>, outcome: &Outcome<'_>) {
+    pub(crate) fn record(
+        &mut self,
+        view: &TopologyView,
+        slot: Option<Slot>,
+        outcome: &Outcome<'_>,
+    ) {
         match (outcome, slot) {
             (Outcome::Applied(applied), _) if !self.unresponsive_groups.is_empty() => {
                 self.unresponsive_groups.remove(&applied.place.group);

@@ -11,7 +11,7 @@ pub(crate) enum Parameter {
     /// The maximum length of the slow log (`slowlog-max-len`).
     SlowCommandsMax,
     /// The latency monitor's threshold in milliseconds (`latency-monitor-threshold`); 0 disables it.
-    LatencyMillis,
+    LatencyThresholdMs,
     /// Whether each command has a histogram of its latencies (`latency-tracking`).
     LatencyTracking,
     /// The maximum number of clients of the node (`maxclients`).
@@ -109,13 +109,13 @@ impl ClientClass {
 
 /// When a setting was changed, and on which core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ChangeStamp(pub(crate) Time, pub(crate) u16);
+pub(crate) struct ChangeTime(pub(crate) Time, pub(crate) u16);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ParameterChange {
     pub(crate) parameter: Parameter,
     pub(crate) value: i64,
-    pub(crate) stamp: ChangeStamp,
+    pub(crate) stamp: ChangeTime,
     /// A client has set the value on this node, and the cluster has not stored it.
     pub(crate) is_local: bool,
 }
@@ -124,7 +124,7 @@ pub(crate) struct ParameterChange {
 pub(crate) struct Parameters {
     values: [i64; PARAMETER_COUNT],
     /// The stamp of the change that each value comes from.
-    change_stamps: [ChangeStamp; PARAMETER_COUNT],
+    changed_at: [ChangeTime; PARAMETER_COUNT],
     is_local: [bool; PARAMETER_COUNT],
 }
 
@@ -134,8 +134,8 @@ impl Default for Parameters {
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
-        let change_stamps = [ChangeStamp(Time(0), 0); PARAMETER_COUNT];
-        Self { values, change_stamps, is_local: [false; PARAMETER_COUNT] }
+        let changed_at = [ChangeTime(Time(0), 0); PARAMETER_COUNT];
+        Self { values, changed_at, is_local: [false; PARAMETER_COUNT] }
     }
 }
 
@@ -160,20 +160,20 @@ impl Parameters {
 
     /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
     pub(crate) fn is_changed(&self, parameter: Parameter) -> bool {
-        self.change_stamps[parameter as usize] > ChangeStamp(Time(0), 0)
+        self.changed_at[parameter as usize] > ChangeTime(Time(0), 0)
     }
 
     /// Sets the value that holds until `CONFIG SET` changes it.
     pub(crate) fn set_initial(&mut self, parameter: Parameter, value: i64) {
-        let stamp = ChangeStamp(Time(0), 0);
+        let stamp = ChangeTime(Time(0), 0);
         self.apply_change(ParameterChange { parameter, value, stamp, is_local: false });
     }
 
     /// Applies a change, unless a later one was applied already.
     pub(crate) fn apply_change(&mut self, change: ParameterChange) {
         let at = change.parameter as usize;
-        if change.stamp >= self.change_stamps[at] {
-            (self.values[at], self.change_stamps[at]) = (change.value, change.stamp);
+        if change.stamp >= self.changed_at[at] {
+            (self.values[at], self.changed_at[at]) = (change.value, change.stamp);
             self.is_local[at] = change.is_local;
         }
     }
@@ -188,7 +188,7 @@ mod tests {
         let change = |value, time, core| ParameterChange {
             parameter: Parameter::ClientsMax,
             value,
-            stamp: ChangeStamp(Time(time), core),
+            stamp: ChangeTime(Time(time), core),
             is_local: true,
         };
         let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];

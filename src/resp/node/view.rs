@@ -28,7 +28,7 @@ pub struct NodeStats {
     /// How many of `keys` have an expiry.
     pub expiring_keys: u64,
     /// The numbers of keys and of expiring keys by database, for databases 1 and up.
-    pub databases: [(u64, u64); DATABASES as usize],
+    pub keys_by_database: [(u64, u64); DATABASES as usize],
     /// Roughly the sum of the expiring keys' times to live, in milliseconds.
     pub ttl_sum_ms: u64,
     /// How many keys have expired since the start, in groups that were led here at the time.
@@ -73,7 +73,7 @@ impl NodeStats {
         ] {
             *own = own.saturating_add(other);
         }
-        for (own, other) in self.databases.iter_mut().zip(other.databases) {
+        for (own, other) in self.keys_by_database.iter_mut().zip(other.keys_by_database) {
             *own = (own.0.saturating_add(other.0), own.1.saturating_add(other.1));
         }
     }
@@ -81,7 +81,7 @@ impl NodeStats {
 
 /// The cluster as of the last tick.
 #[derive(Clone, Debug)]
-pub struct View {
+pub struct TopologyView {
     /// The cluster's ID.
     pub cluster: ClusterId,
     /// The ID of this node.
@@ -96,9 +96,9 @@ pub struct View {
     pub stats: NodeStats,
 }
 
-impl View {
+impl TopologyView {
     /// Whether the group of a slot may be unable to answer.
-    pub(crate) fn seems_down(&self, slot: Slot) -> bool {
+    pub(crate) fn slot_seems_down(&self, slot: Slot) -> bool {
         self.lacks_quorum(self.group_of(slot))
     }
 
@@ -183,7 +183,7 @@ impl View {
 
     /// Whether this node reaches no majority of any group that has slots. `trusts_leaders`: a group with a known leader
     /// counts as reached, because its voters may differ from the map's members.
-    pub(crate) fn reaches_no_slot(&self, trusts_leaders: bool) -> bool {
+    pub(crate) fn reaches_no_quorum(&self, trusts_leaders: bool) -> bool {
         let is_lost = |group| {
             let members = self.members(group);
             2 * self.count_nodes_down(members) >= members.len()
@@ -202,7 +202,7 @@ impl View {
     }
 
     /// The host and port of a node's plain listener at this position, or of its first one if the node has fewer.
-    pub(crate) fn plain_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
+    pub(crate) fn standalone_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
         host_and_port(self.nodes.get(&node)?.plain_address.as_deref()?, position)
     }
 

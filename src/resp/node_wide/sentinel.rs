@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::context::Context;
-use crate::node::{Listener, REPLICA_ROLE_SETTING, SentinelEvent, View};
+use crate::node::{Listener, REPLICA_ROLE_SETTING, SentinelEvent, TopologyView};
 
 /// The limit on both the number of remembered master names and their length.
 const MASTER_NAMES_MAX: usize = 256;
 
-/// How long a view must be stable before it is announced. A node that is being cut off loses the others one by one.
+/// How long the cluster topology must be stable before Sentinel announces it. The delay is needed because a node that
+/// is being partitioned loses its peers one by one.
 const VIEW_SETTLE_TIME: Micros = Micros::from_millis(500);
 
 /// The maximum number of `VIEW_SETTLE_TIME` periods to wait for the largest group to elect a leader, which it may never do.
@@ -32,8 +33,8 @@ pub(crate) struct Sentinel {
     announced_master: Option<NodeId>,
     /// When the next announcement is due; set if the view has changed since the last one.
     announce_at: Option<Time>,
-    /// How often the announcement was delayed since a node last went up or down.
-    delay_count: u32,
+    /// How often Sentinel's announcement was delayed for lack of a leader or majority, since a node went up or down.
+    announce_delays: u32,
 }
 
 #[derive(Debug)]
@@ -45,7 +46,7 @@ struct MonitoredNode {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NodeStatus {
-    New,
+    Unannounced,
     Up,
     Down,
 }
@@ -54,7 +55,7 @@ enum NodeStatus {
 #[derive(Debug)]
 pub(crate) struct Announcement {
     pub(crate) master: NodeId,
-    /// The events, each with the addresses of its node.
+    /// The Sentinel events to publish, such as a node going down, each with that node's addresses.
     pub(crate) events: Vec<(SentinelEvent, String)>,
     /// Whether a node has come up, which may not know the master names yet.
     pub(crate) has_new_node: bool,
@@ -64,7 +65,7 @@ pub(crate) struct Announcement {
 pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
     let view = &cx.view;
     let can_serve = |&node: &NodeId| {
-        plain_nodes(view).any(|it| it.0 == node)
+        live_standalone_nodes(view).any(|it| it.0 == node)
             && (node != view.node || cx.health.loading.is_none() && !cx.is_stopping)
     };
     // During an election, prefer this node, because any other may be the one that has just failed.
@@ -79,7 +80,7 @@ pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str,
         return None;
     }
     let master = choose_master(cx).filter(|&master| master != cx.view.node)?;
-    cx.view.plain_address(master, cx.listeners.plain_position(listener))
+    cx.view.standalone_address(master, cx.listeners.standalone_index(listener))
 }
 
 impl Sentinel {
@@ -91,14 +92,14 @@ impl Sentinel {
     }
 
     /// Compares the current view with the `new` one that replaces it, and schedules an announcement if they differ.
-    pub(crate) fn update_view(&mut self, cx: &Context, new: &View) {
+    pub(crate) fn update_view(&mut self, cx: &Context, new: &TopologyView) {
         let old = &cx.view;
-        let have_nodes_changed = !plain_nodes(old).eq(plain_nodes(new));
+        let have_nodes_changed = !live_standalone_nodes(old).eq(live_standalone_nodes(new));
         if !have_nodes_changed && old.leaders == new.leaders && old.map.epoch == new.map.epoch {
             return;
         }
-        for (view, announced_status) in [(old, NodeStatus::Up), (new, NodeStatus::New)] {
-            for (node, addresses) in plain_nodes(view) {
+        for (view, announced_status) in [(old, NodeStatus::Up), (new, NodeStatus::Unannounced)] {
+            for (node, addresses) in live_standalone_nodes(view) {
                 let unseen = MonitoredNode { addresses: String::new(), announced_status };
                 let known = self.nodes.entry(node).or_insert(unseen);
                 addresses.clone_into(&mut known.addresses);
@@ -109,7 +110,7 @@ impl Sentinel {
         }
         self.announced_master = self.announced_master.or_else(|| old.largest_group_leader());
         if have_nodes_changed || self.announce_at.is_none() {
-            (self.announce_at, self.delay_count) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
+            (self.announce_at, self.announce_delays) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
         }
     }
 
@@ -117,20 +118,21 @@ impl Sentinel {
         self.announce_at
     }
 
-    /// Returns the changes since the last announcement, once the view is stable.
+    /// Returns the master and node changes to publish to Sentinel clients, once the cluster topology is stable.
     pub(crate) fn take_announcement(&mut self, cx: &Context) -> Option<Announcement> {
         self.announce_at.take_if(|at| *at <= cx.now)?;
         let view = &cx.view;
-        let is_up = |node| plain_nodes(view).any(|it| it.0 == node);
+        let is_up = |node| live_standalone_nodes(view).any(|it| it.0 == node);
         // All nodes are to name the same master, so the announcement waits for an election.
         let leader = view.largest_group_leader();
-        if !cx.has_majority() || leader.is_none() && self.delay_count < ANNOUNCE_DELAYS_MAX {
-            (self.announce_at, self.delay_count) =
-                (Some(cx.now + VIEW_SETTLE_TIME), self.delay_count.saturating_add(1));
+        if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
+            (self.announce_at, self.announce_delays) =
+                (Some(cx.now + VIEW_SETTLE_TIME), self.announce_delays.saturating_add(1));
             return None;
         }
-        let master =
-            leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
+        let master = leader
+            .filter(|&it| is_up(it))
+            .or_else(|| Some(live_standalone_nodes(view).next()?.0))?;
         let previous = self.announced_master.replace(master);
         let demoted = previous.filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
         let mut update = Announcement { master, events: Vec::new(), has_new_node: false };
@@ -144,7 +146,7 @@ impl Sentinel {
                 (_, NodeStatus::Down) => &[SentinelEvent::Failover, SentinelEvent::Down],
                 _ if demoted == Some(node) => &[SentinelEvent::Failover, SentinelEvent::NewReplica],
                 (NodeStatus::Down, _) => &[SentinelEvent::Recovered],
-                (NodeStatus::New, _) => &[SentinelEvent::NewReplica],
+                (NodeStatus::Unannounced, _) => &[SentinelEvent::NewReplica],
                 (NodeStatus::Up, _) => &[],
             };
             update.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
@@ -155,7 +157,7 @@ impl Sentinel {
 }
 
 /// The nodes that are up and have plain listeners, with the addresses of those.
-fn plain_nodes(view: &View) -> impl Iterator<Item = (NodeId, &str)> {
+fn live_standalone_nodes(view: &TopologyView) -> impl Iterator<Item = (NodeId, &str)> {
     let up = view.nodes.iter().filter(|(_, it)| it.is_up);
     up.filter_map(|(&node, it)| Some((node, it.plain_address.as_deref()?)))
 }

@@ -15,7 +15,7 @@ pub(crate) struct Access {
     pub(crate) mode: AccessMode,
     /// The slot of the command's keys; `None` if it may use keys of any slots.
     pub(crate) slot: Option<Slot>,
-    /// The slot that the command is sent to, if it begins with a single call. Only then can it be chained with others.
+    /// The slot that the command is sent to, if it starts as one request. Only then can its group order it with others.
     pub(crate) call_slot: Option<Slot>,
 }
 
@@ -31,8 +31,8 @@ impl AccessMode {
         Access { mode: self, slot: Some(slot), call_slot: Some(slot) }
     }
 
-    /// Returns the access of a command that may use any slot, and is sent to the group of `target`.
-    pub(crate) const fn via_slot(self, target: Slot) -> Access {
+    /// Returns an `Access` in this mode that covers all slots, for a command sent to the group of `target`.
+    pub(crate) const fn on_any_slot_via(self, target: Slot) -> Access {
         Access { mode: self, slot: None, call_slot: Some(target) }
     }
 }
@@ -69,7 +69,7 @@ impl AccessSet {
         self.is_exclusive
     }
 
-    pub(crate) const fn count(&self, mode: AccessMode) -> usize {
+    pub(crate) const fn command_count(&self, mode: AccessMode) -> usize {
         match mode {
             AccessMode::Read => self.read_slots.command_count,
             AccessMode::LoggedRead => self.logged_read_slots.command_count,
@@ -89,11 +89,11 @@ impl AccessSet {
     }
 
     /// Whether any command reads `slot`, through the log or not.
-    pub(crate) fn is_read(&self, slot: Option<Slot>) -> bool {
+    pub(crate) fn is_slot_read(&self, slot: Option<Slot>) -> bool {
         self.read_slots.overlaps(slot) || self.logged_read_slots.overlaps(slot)
     }
 
-    /// Whether a command with this access conflicts with none of the commands in flight.
+    /// Whether a command with this slot and read/write mode conflicts with none of the commands in flight.
     pub(crate) fn allows(&self, Access { mode, slot, .. }: Access) -> bool {
         !self.is_exclusive
             && match mode {

@@ -22,14 +22,16 @@ mod watch;
 mod work;
 
 pub(crate) use access_set::{Access, AccessMode, AccessSet};
-pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_work};
+pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_route};
 pub(crate) use policy::{CrossGroupPolicy, OrderScope, RoutingPolicy};
 pub(crate) use reply::ExecReply;
-pub(crate) use route::{CallKind, Plan, ReadValidation, Route, Routing, Sharing, WaitSite};
+pub(crate) use route::{
+    BatchRouting, BlockingLocation, CallKind, CommitSharing, Plan, ReadValidation, Route,
+};
 pub(crate) use sources::{ScriptSource, ScriptSources, hash_prefix_of};
 pub(crate) use split::{ABORTED, SplitCommand};
-pub(crate) use steps::{MergeInfo, Request, Step, Steps};
-pub(crate) use summary::{Summary, Traits, block_timeout, is_one_slot};
+pub(crate) use steps::{BatchingInfo, Request, Step, Steps};
+pub(crate) use summary::{CommandSummary, Traits, block_timeout, is_one_slot};
 pub(crate) use transaction::{ExecCall, ExecProgress, MultiState, Transaction};
 pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
-pub(crate) use work::Work;
+pub(crate) use work::OwnedCommand;

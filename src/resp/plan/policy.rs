@@ -21,7 +21,7 @@ pub(crate) enum CrossGroupPolicy {
     Refuse,
 }
 
-/// Which pipelined commands keep their order if they are sent at once. Any other mix must lock its keys first.
+/// The scope within which pipelined commands stay ordered if sent at once. Beyond it, they must lock their keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OrderScope {
     /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
@@ -34,7 +34,7 @@ pub(crate) enum OrderScope {
 }
 
 impl RoutingPolicy {
-    /// Whether work across groups is atomic for the clients of a listener in this `mode`.
+    /// Whether cross-group commands are atomic for the clients of a listener in this `mode`.
     #[inline]
     pub(crate) const fn is_atomic(self, mode: RedisMode) -> bool {
         matches!(self.cross_group, CrossGroupPolicy::Atomic) && mode.proxies()

@@ -6,14 +6,14 @@ use super::access_set::{Access, AccessMode};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) route: Route,
-    /// The slots that the work reads or writes, which decide what may be in flight beside it.
+    /// The slots that the command or transaction reads or writes, which decide what may run concurrently with it.
     pub(crate) access: Access,
-    /// Whether the work must run alone, because later commands could overtake it.
+    /// Whether the command or transaction must run alone on its connection, because later commands could overtake it.
     pub(crate) is_exclusive: bool,
-    /// Which other commands share the work's [`Route::Commit`], whether that is its planned route or its fallback.
-    pub(crate) sharing: Sharing,
-    /// The reply is followed by the keys that the work's scripts have read, for a caching client.
-    pub(crate) reports_reads: bool,
+    /// Which other commands may be batched into this one's [`Route::Commit`], be that its planned route or its fallback.
+    pub(crate) sharing: CommitSharing,
+    /// Whether the group appends the keys that scripts have read to its reply, for `CLIENT TRACKING`.
+    pub(crate) reports_read_keys: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Route {
     Local,
     /// One call to one group.
     OneGroup(CallKind),
-    /// One call, which waits in its connection's queue until the sequencer can send it in order (`routing/locked`).
+    /// One request, which is queued so that key locks can keep its pipeline in order across groups (`routing/locked`).
     LockedBatch,
     /// Reads of several groups, with a check that they are consistent. [`ReadValidation`] says which check.
     ValidatedRead(ReadValidation),
@@ -31,7 +31,7 @@ pub(crate) enum Route {
     /// One call for each slot or slot range. Each is atomic, the whole is not.
     Split,
     /// A blocking command, which may wait for an element.
-    Wait(WaitSite),
+    Blocking(BlockingLocation),
     CrossSlot,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Route {
 pub(crate) enum CallKind {
     /// The unmodified command, sent to the group that owns its single slot.
     Plain,
-    /// A call on several slots of one group (`ACROSS`). If a slot has just moved, the work is split or fails.
+    /// One request on several slots of one group. If a slot has just moved, the command is split by slot or fails.
     MultiSlot { may_split: bool },
     /// An optimistic call to the group that seems to own all keys. If it lacks one, a cross-group commit follows. The
     /// flag makes later pipelined commands wait for that commit.
@@ -49,7 +49,8 @@ pub(crate) enum CallKind {
 /// The consistency check of a cross-group read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadValidation {
-    /// None of the named keys has changed between two rounds (`routing/stamped_read.rs`). Otherwise a commit follows.
+    /// Two rounds of reads must find the keys unchanged (`routing/stamped_read.rs`). Otherwise the read is retried as a
+    /// cross-group transaction.
     KeysUnchanged,
     /// No key was added or removed during the scan (`routing/consistent_scan.rs`). Otherwise it is retried as a commit.
     KeySetUnchanged,
@@ -58,33 +59,33 @@ pub(crate) enum ReadValidation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WaitSite {
-    /// The command waits in its keys' group (`blocking`). `may_split`: the gateway takes over if they move to different
-    /// groups.
-    OneGroup { may_split: bool },
-    /// The command waits at the gateway, with a watcher in each group (`routing/waiting`).
+pub(crate) enum BlockingLocation {
+    /// The command waits in its keys' group (`blocking`). `may_move_to_gateway`: the gateway takes over if they move to
+    /// different groups.
+    OneGroup { may_move_to_gateway: bool },
+    /// The command blocks at the gateway, which joins its keys' wait queues in each group (`routing/waiting`).
     Gateway,
 }
 
-/// Which other commands may share the planned work's cross-group commit.
+/// Which other commands may be batched with a command into one cross-group commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sharing {
+pub(crate) enum CommitSharing {
     Never,
-    /// The commit is shared with other clients' work on the same keys.
+    /// The cross-group commit is shared with other clients' transactions on the same keys.
     OtherClients,
-    /// The commit is also shared with the client's other pipelined commands, which keep their order in it.
+    /// The cross-group commit is also shared with the client's other pipelined commands, which keep their order in it.
     Pipeline,
     /// Like `Pipeline`, for a script whose declared keys are in one group: that group runs it as its part of the commit.
     ScriptInGroup,
-    /// Like `Pipeline`, for single-group work that joins the commit only to save round trips.
+    /// Like `Pipeline`, for a single-group command that joins the cross-group commit only to save round trips.
     Piggybacked,
 }
 
 /// How a connection's commands in flight are routed. A new command joins them only if it is routed the same way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Routing {
+pub(crate) enum BatchRouting {
     /// No command is in flight.
-    Empty,
+    Idle,
     /// No command is in flight, but the last batch spanned several groups, so the next one probably does too.
     MultiGroup,
     /// Each command is sent at once.
@@ -96,7 +97,7 @@ pub(crate) enum Routing {
 }
 
 impl Plan {
-    /// Returns the access to check for conflicts with commands in flight; exclusive if the work must run alone.
+    /// Returns the slot access to check against the commands in flight; exclusive if the command must run alone.
     #[inline]
     pub(crate) fn effective_access(self) -> Access {
         if self.is_exclusive { AccessMode::Exclusive.into() } else { self.access }
@@ -104,6 +105,9 @@ impl Plan {
 
     #[inline]
     pub(crate) const fn is_pipelined(self) -> bool {
-        matches!(self.sharing, Sharing::Pipeline | Sharing::ScriptInGroup | Sharing::Piggybacked)
+        matches!(
+            self.sharing,
+            CommitSharing::Pipeline | CommitSharing::ScriptInGroup | CommitSharing::Piggybacked
+        )
     }
 }

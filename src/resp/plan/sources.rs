@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sunstar_base::sources::{self, Name};
 
-/// The most bytes that a source adds to a call besides its text.
+/// The maximum bytes of overhead, besides the text itself, of including a script's source in a request.
 const SOURCE_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Debug)]
@@ -21,10 +21,10 @@ pub(crate) struct ScriptSource {
 /// The script sources that a command or a transaction refers to.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScriptSources {
-    /// Each source, by the number of the command that names it.
+    /// Each script's source, by the index of the command that runs it.
     by_command: BTreeMap<usize, Rc<ScriptSource>>,
     hashes: BTreeSet<Name>,
-    /// The size of all sources, counting each once; `repeated_bytes` counts each as often as it is named.
+    /// The total bytes of the distinct script sources; `bytes_with_repeats` counts each as often as it is used.
     bytes: usize,
     bytes_with_repeats: usize,
 }
@@ -36,12 +36,12 @@ impl ScriptSource {
         Rc::new(Self { name, text: text.into(), hash_prefix })
     }
 
-    /// Returns the call prefix that refers to this source by hash. The text is passed to the client core separately.
+    /// Returns the request prefix that names this script by hash. The text goes to the embedded client separately.
     pub(crate) fn hash_prefix(&self) -> &[u8] {
         &self.hash_prefix
     }
 
-    /// Returns an upper bound on the bytes that the source takes in a call that includes it.
+    /// Returns an upper bound on the bytes that this script's source adds to a request.
     pub(crate) fn bytes(&self) -> usize {
         self.text.len() + SOURCE_OVERHEAD_BYTES
     }
@@ -55,7 +55,7 @@ impl ScriptSources {
         self.by_command.insert(command, source);
     }
 
-    /// Adds the sources of further commands, which follow those added so far.
+    /// Adds the script sources of further commands, which follow those added so far.
     pub(crate) fn extend(&mut self, other: &Self) {
         for source in other.by_command.values() {
             let next = self.by_command.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -68,29 +68,29 @@ impl ScriptSources {
         self.bytes
     }
 
-    /// Returns the total size of the sources if each command is sent as a separate call.
-    pub(crate) const fn repeated_bytes(&self) -> usize {
+    /// Returns the total bytes of script source code if each command is sent separately, with its own copy.
+    pub(crate) const fn bytes_with_repeats(&self) -> usize {
         self.bytes_with_repeats
     }
 
-    /// Returns the call prefix that includes the sources of all commands.
+    /// Returns the request prefix that carries the script sources of all commands.
     pub(crate) fn call_prefix(&self) -> Vec<u8> {
         call_prefix_of(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// The sources without repeats, in the order of [`Self::call_prefix`].
+    /// Returns the script sources without duplicates, in the order of [`Self::call_prefix`].
     pub(crate) fn distinct(&self) -> Vec<Rc<ScriptSource>> {
         let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
         by_name.into_values().cloned().collect()
     }
 
-    /// Returns the call prefix that includes the sources of only these commands.
+    /// Returns the request prefix that carries the script sources of only these commands.
     pub(crate) fn call_prefix_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
         call_prefix_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
     }
 }
 
-/// Returns the call prefix that refers to these sources by hash. The texts are passed to the client core separately.
+/// Returns the request prefix that names these scripts by hash. Their texts go to the embedded client separately.
 pub(crate) fn hash_prefix_of(scripts: &[Rc<ScriptSource>]) -> Vec<u8> {
     let mut head = Vec::new();
     sources::write(scripts.iter().map(|it| (&it.name, &[][..])), &mut head);

@@ -17,7 +17,7 @@ use super::sources::ScriptSources;
 use super::steps::{Step, Steps};
 use super::summary::{IN_FLIGHT_BYTES_MAX, SLOT_CALL_OVERHEAD, Traits, is_one_slot};
 use super::watch::exec_call;
-use super::work::Work;
+use super::work::OwnedCommand;
 use crate::protocol::{
     BAD_REPLY, CallResult, ErrorClass, Failure, PartialEffect, Refusal, Rope, SharedBytes,
 };
@@ -43,14 +43,14 @@ pub(crate) struct SplitCommand {
     is_transaction: bool,
     is_read: bool,
     /// Whether any of the per-slot calls was executed.
-    has_executed: bool,
+    any_part_executed: bool,
     /// The failure of a per-slot call that was not executed, or whose outcome is unknown.
     error: Option<Failure>,
 }
 
 #[derive(Debug, Default)]
 struct SlotCall {
-    /// The call for this slot; empty once it is sent.
+    /// The encoded request for this slot's part of the command; empty once it is sent.
     call: Rope,
     /// The bytes that this call counts against the in-flight limit, once it is sent.
     size: usize,
@@ -69,10 +69,10 @@ enum MergedReply {
 }
 
 impl SplitCommand {
-    /// Splits work by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
-    pub(crate) fn new(work: &Work) -> Option<Self> {
+    /// Splits a command or transaction by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
+    pub(crate) fn new(work: &OwnedCommand) -> Option<Self> {
         let (is_transaction, is_read, calls) =
-            (work.has_trait(Traits::TRANSACTION), work.is_read(), &work.calls);
+            (work.has_flag(Traits::TRANSACTION), work.is_read(), &work.calls);
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched_keys.len());
         let mut split =
             Self { is_transaction, is_read, sources: work.sources.clone(), ..Self::default() };
@@ -153,7 +153,7 @@ impl SplitCommand {
         Some(MergedReply::AnyOne(None))
     }
 
-    /// Adds to a slot's part the call that consists of these `ranges` of `calls`.
+    /// Appends a command, made of these byte `ranges` of `calls`, to the request for `slot`.
     fn add_slot_call(
         &mut self,
         slot: Slot,
@@ -172,7 +172,7 @@ impl SplitCommand {
         ranges.for_each(|range| part.call.append_range(calls, range));
     }
 
-    /// Takes out the calls of all parts, for a caller that sends them itself.
+    /// Takes the encoded per-slot requests, for a caller that sends them itself.
     pub(crate) fn take_calls(&mut self) -> impl Iterator<Item = (Slot, Rope)> {
         self.unsent_slots.clear();
         self.slot_calls.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
@@ -197,7 +197,7 @@ impl SplitCommand {
         }
     }
 
-    /// Handles a part's outcome. Returns it if the part with the watched keys failed, so that no other part is sent.
+    /// Handles one slot's result. Returns it if the request with the watched keys failed, so that no other is sent.
     pub(crate) fn handle_outcome(
         &mut self,
         step: Step,
@@ -238,14 +238,14 @@ impl SplitCommand {
         for ((command, positions), own) in part.commands.iter().zip(replies.ok_or(BAD_REPLY)?) {
             self.replies[*command].add(positions, reply.slice_ref(own));
         }
-        self.has_executed = true;
+        self.any_part_executed = true;
         Ok(())
     }
 
     /// The reply to each command, once every part has its outcome.
     pub(crate) fn into_replies(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
-            Some(error) if self.has_executed && !self.is_read => {
+            Some(error) if self.any_part_executed && !self.is_read => {
                 Err(Failure::partly_executed(PartialEffect::SomeKeys, error))
             }
             Some(error) => Err(error),

@@ -1,4 +1,4 @@
-//! The calls that a multi-step command asks for.
+//! The requests (steps) that a command sends to groups if it needs more than one.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{ScriptSource, ScriptSources};
-use crate::node::{Outages, RedisMode, View};
+use crate::node::{Outages, RedisMode, TopologyView};
 use crate::protocol::{CallResult, Refusal, Rope, SharedBytes};
 
 /// The maximum bytes of replies that one command collects while the memory budget is exhausted.
@@ -25,7 +25,7 @@ pub(crate) struct Step {
 /// Collects the next calls of a multi-step command, and gives it the facts that it needs to choose them.
 #[derive(Debug)]
 pub(crate) struct Steps<'a> {
-    pub(crate) view: &'a View,
+    pub(crate) view: &'a TopologyView,
     pub(crate) outages: &'a Outages,
     pub(crate) now: Time,
     pub(crate) wall_time: WallTime,
@@ -36,7 +36,7 @@ pub(crate) struct Steps<'a> {
     /// The bytes left in the memory budget. At 0, no more long replies may be collected.
     pub(crate) free_budget: usize,
     /// The node's `proto-max-bulk-len`.
-    pub(crate) string_max: usize,
+    pub(crate) bulk_len_max: usize,
     /// A later command of the same connection has begun.
     pub(crate) has_later_command: bool,
     /// No later command of the connection may begin before this one ends.
@@ -46,7 +46,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) call_bytes_max: usize,
     /// How many earlier steps of the command have no outcome yet.
     pub(crate) in_flight: usize,
-    /// The events of scripts whose trial run at the gateway has just ended, for statistics, `MONITOR` and `ACL LOG`.
+    /// The encoded records of what scripts just run at the gateway did, for statistics, `MONITOR` and `ACL LOG`.
     pub(crate) script_events: Vec<u8>,
     pub(crate) requests: Vec<Request>,
 }
@@ -60,17 +60,17 @@ pub(crate) struct Request {
     pub(crate) sources: Vec<Rc<ScriptSource>>,
     /// The delay before the call is sent. An empty call is only a timer, which ends after this delay.
     pub(crate) delay: Micros,
-    /// Present if the call is a whole transaction across groups, which may share its commit with others.
-    pub(crate) merge_info: Option<Box<MergeInfo>>,
+    /// The data for batching a cross-group transaction with others into one commit; `None` for any other request.
+    pub(crate) merge_info: Option<Box<BatchingInfo>>,
 }
 
-/// The details needed to merge a transaction into a shared commit. The fields are as in `Work`.
+/// The details needed to merge a transaction into a shared commit. The fields are as in `OwnedCommand`.
 #[derive(Debug)]
-pub(crate) struct MergeInfo {
+pub(crate) struct BatchingInfo {
     pub(crate) slots: Vec<Slot>,
     pub(crate) sources: ScriptSources,
     pub(crate) method: Method,
-    /// Whether the work uses `WATCH` or `ONCE`. It then cannot share a trial run at the gateway, which copies only keys.
+    /// Whether the transaction uses `WATCH` or `ONCE`. It then cannot join a batch that the gateway runs on key copies.
     pub(crate) has_watch_or_once: bool,
     pub(crate) primary_slot: Option<Slot>,
     pub(crate) is_pipelined: bool,
@@ -103,7 +103,7 @@ impl Steps<'_> {
         self.send(step, Scope::of(self.database).around(&call_of(words)), false);
     }
 
-    /// Queues a call that already begins with its scope.
+    /// Queues an encoded request as it is, without adding a database prefix.
     pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
         self.send_after(Micros(0), step, call.into(), reads);
     }
@@ -114,7 +114,7 @@ impl Steps<'_> {
     }
 
     /// Queues a whole transaction across groups, which may share its commit with others on the same keys.
-    pub(crate) fn queue_mergeable(&mut self, call: Rope, merge_info: MergeInfo) {
+    pub(crate) fn queue_batchable_txn(&mut self, call: Rope, merge_info: BatchingInfo) {
         let (step, merge_info) =
             (Step { slot: merge_info.slots[0], tag: 0 }, Some(Box::new(merge_info)));
         let (sources, delay) = (Vec::new(), Micros(0));
@@ -133,7 +133,7 @@ impl Steps<'_> {
         self.first_served_slot(next.number())
     }
 
-    /// The first slot, from number `from` on, that this node serves to the client: for a plain client, any.
+    /// Returns the first slot from `from` on that this node serves to the client. A non-cluster client is served all.
     pub(crate) fn first_served_slot(&self, from: u16) -> Option<Slot> {
         let view = self.view;
         let is_served = |slot: &Slot| {

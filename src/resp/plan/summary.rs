@@ -16,7 +16,7 @@ pub(super) const SLOT_CALL_OVERHEAD: usize = 1 << 10;
 const OPTION_BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Summary<'a> {
+pub(crate) struct CommandSummary<'a> {
     /// The slots of the keys that are named or watched. Empty only if no group is needed.
     pub(crate) slots: &'a [Slot],
     pub(crate) traits: Traits,
@@ -32,13 +32,13 @@ bitflags::bitflags! {
         const READS = 1;
         /// The command is a read that must not go through the log.
         const UNLOGGED = 1 << 1;
-        /// The work may use keys that it does not name: it has a script, or a `SORT` with patterns.
+        /// The command or transaction may use undeclared keys: it has a script, or a `SORT` with patterns.
         const ANY_KEYS = 1 << 2;
         /// The effect in one slot may depend on data in another, as with `RENAME`.
         const DEPENDENT = 1 << 3;
         /// Splitting the command or transaction by slot would change its meaning.
         const INDIVISIBLE = 1 << 4;
-        /// The work has a command on the whole keyspace, such as `FLUSHALL` or `DBSIZE`.
+        /// The request contains a command on the whole keyspace, such as `FLUSHALL` or `DBSIZE`.
         const KEYSPACE = 1 << 5;
         /// The command iterates over the slots, one range after another: `KEYS`, `DBSIZE`, `SCAN` or `RANDOMKEY`.
         const WALKS = 1 << 6;
@@ -49,27 +49,27 @@ bitflags::bitflags! {
         /// The command is already blocked at the gateway. Restarting it in one group would reset its timeout and `$`
         /// stream IDs.
         const RESUMED = 1 << 9;
-        /// The work is one non-blocking attempt of a blocking command, which keeps waiting if the attempt finds nothing.
+        /// The request is one non-blocking attempt of a blocking command, which keeps waiting if the attempt finds nothing.
         const TRY = 1 << 10;
-        /// The work retries a woken blocking command. Keys may be reserved for its client, which only the primary slot
-        /// can identify.
+        /// The request retries a woken blocking command. Keys may be reserved for its client, which only the slot that
+        /// decides the transaction can identify.
         const WOKEN = 1 << 11;
-        /// The work is the queued commands of an `EXEC`.
+        /// The request is a transaction: the commands queued between `MULTI` and `EXEC`.
         const TRANSACTION = 1 << 12;
         /// The transaction has watched keys.
         const WATCHES = 1 << 13;
-        /// The work is inside `ONCE`, and must commit in its first slot, where `ONCE` keeps its record.
+        /// The command is wrapped in `ONCE`, so it must commit in its first slot, which stores the deduplication record.
         const ONCE = 1 << 14;
-        /// The work is never batched with other pipelined commands, because its call has a prefix or is sent later.
+        /// The command is never batched with other pipelined ones, because its request has a prefix or is sent later.
         const DIRECT = 1 << 15;
         /// The command or transaction names no key, so it is sent to any available slot.
         const KEYLESS = 1 << 16;
-        /// The work has too many slots or bytes for all its parts to be in flight at once.
+        /// The command has too many slots or bytes for all its per-slot requests to be in flight at once.
         const BULKY = 1 << 17;
     }
 }
 
-impl Summary<'_> {
+impl CommandSummary<'_> {
     #[inline]
     pub(crate) const fn has(self, traits: Traits) -> bool {
         self.traits.intersects(traits)
@@ -87,7 +87,7 @@ impl Summary<'_> {
 }
 
 impl Traits {
-    /// Returns the traits that follow from a command's table entry and arguments, wherever its keys are.
+    /// Returns the routing flags that follow from a command's table entry and arguments, wherever its keys are.
     #[inline]
     pub(crate) fn from_command(command: &Command, args: Args<'_>) -> Self {
         const RARE_FLAGS: Flags = Flags::BLOCKING
@@ -115,7 +115,7 @@ impl Traits {
             | Self::WALKS.only_if(has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read())
     }
 
-    /// The further traits of a command whose keys are in these slots, one for each key.
+    /// Returns the routing flags that follow from where a command's keys are. `slots` has one entry per key.
     pub(crate) fn from_slots(command: &Command, args: Args<'_>, slots: &[Slot]) -> Self {
         if is_one_slot(slots) || command.has(Flags::PER_KEY) {
             return Self::empty();

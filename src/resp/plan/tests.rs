@@ -10,7 +10,7 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_wire::resp::RequestParser;
 
 use super::*;
-use crate::node::{Outages, RedisMode, View};
+use crate::node::{Outages, RedisMode, TopologyView};
 use crate::protocol::{Args, IN_PLACE_LIMITS, Rope, keys};
 
 /// The commands to plan. The keys `a`, `b` and `c` are in three groups; `d` is in another slot of the group of `a`.
@@ -51,9 +51,11 @@ type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 const CONTEXT_CASES: [ContextCase; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
-    ("… in a scattered pipeline", 3, |at| at.routing = Routing::MultiGroup),
-    ("… behind a commit", 3, |at| at.routing = Routing::Merged { single_group_tail: 0 }),
-    ("… for a caching client", 3, |at| (at.is_caching, at.wants_read_keys) = (true, true)),
+    ("… in a scattered pipeline", 3, |at| at.routing = BatchRouting::MultiGroup),
+    ("… behind a commit", 3, |at| at.routing = BatchRouting::Merged { single_group_tail: 0 }),
+    ("… for a caching client", 3, |at| {
+        (at.has_client_tracking, at.tracks_script_reads) = (true, true);
+    }),
     ("… at version 4", 3, |at| at.rules = ClusterVersion::FOURTH.rules()),
     ("`split`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Split),
     ("`refuse`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Refuse),
@@ -82,12 +84,13 @@ fn oversized_work_is_exclusive_on_every_route() {
         COMMAND_CASES.iter().flat_map(|row| CONTEXT_CASES.map(|it| (row, it)))
     {
         let work = parse_work(line, traits);
-        let plan = plan_in_context(column, Summary { size: 2 << 20, ..work.summary() });
+        let plan = plan_in_context(column, CommandSummary { size: 2 << 20, ..work.summary() });
         assert!(plan.is_exclusive || work.summary().has(Traits::WALKS), "{line}: {plan:?}");
     }
 }
 
-/// Running a script at the primary slot relies on key guesses, which groups keep only for cluster version 4.
+/// Running a script in the slot that decides its commit relies on guessing its keys, which groups support only for
+/// cluster version 4.
 #[test]
 fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
     use sunstar_txn::coordinator::Method;
@@ -99,23 +102,23 @@ fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
     }
 }
 
-fn parse_work(line: &str, traits: Traits) -> Work {
+fn parse_work(line: &str, traits: Traits) -> OwnedCommand {
     let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
     parser.step(line.as_bytes(), &IN_PLACE_LIMITS).expect("a command");
     let args = Args::new(&parser, line.as_bytes());
     let command = Command::named(args.at(0)).expect("a known one");
-    let mut slots: Vec<_> = keys::find(command, args).map(Slot::of_key).collect();
+    let mut slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
     let traits =
         traits | Traits::from_command(command, args) | Traits::from_slots(command, args, &slots);
     slots.extend(slots.is_empty().then(Slot::default));
-    Work::from_call(Rope::default(), slots, traits)
+    OwnedCommand::from_call(Rope::default(), slots, traits)
 }
 
-fn plan_in_context((_, groups, change): ContextCase, work: Summary<'_>) -> Plan {
+fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -> Plan {
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
-    let view = View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats };
+    let view = TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats };
     let outages = Outages::default();
     let mut at = PlanContext {
         view: &view,
@@ -125,14 +128,14 @@ fn plan_in_context((_, groups, change): ContextCase, work: Summary<'_>) -> Plan 
         policy: RoutingPolicy { cross_group: CrossGroupPolicy::Atomic, orders_pipelines: true },
         redis_mode: RedisMode::Plain,
         call_bytes_max: 1 << 20,
-        routing: Routing::Empty,
-        is_caching: false,
-        wants_read_keys: false,
+        routing: BatchRouting::Idle,
+        has_client_tracking: false,
+        tracks_script_reads: false,
         supports_multi_slot: true,
         is_releasing_locks: false,
     };
     change(&mut at);
-    plan_work(work, at)
+    plan_route(work, at)
 }
 
 fn describe_plan(plan: Plan) -> String {
@@ -146,13 +149,15 @@ fn describe_plan(plan: Plan) -> String {
         Route::ValidatedRead(ReadValidation::KeysUnchanged) => "stamped read",
         Route::ValidatedRead(ReadValidation::KeySetUnchanged) => "census",
         Route::ValidatedRead(ReadValidation::WaitForLocks) => "survey",
-        Route::Commit if plan.sharing == Sharing::Piggybacked => "rides in the commit",
-        Route::Commit if plan.sharing == Sharing::ScriptInGroup => "in its group, in the commit",
-        Route::Commit if plan.sharing == Sharing::Pipeline => "commit with its batch",
+        Route::Commit if plan.sharing == CommitSharing::Piggybacked => "rides in the commit",
+        Route::Commit if plan.sharing == CommitSharing::ScriptInGroup => {
+            "in its group, in the commit"
+        }
+        Route::Commit if plan.sharing == CommitSharing::Pipeline => "commit with its batch",
         Route::Commit => "commit",
         Route::Split => "split",
-        Route::Wait(WaitSite::OneGroup { .. }) => "waits in its group",
-        Route::Wait(WaitSite::Gateway) => "waits at the gateway",
+        Route::Blocking(BlockingLocation::OneGroup { .. }) => "waits in its group",
+        Route::Blocking(BlockingLocation::Gateway) => "waits at the gateway",
     };
     format!("{route}{}", if plan.is_exclusive { " !" } else { "" })
 }

@@ -27,7 +27,7 @@ use super::route::Plan;
 use super::sources::ScriptSource;
 use super::summary::Traits;
 use super::watch::{WatchedKey, Watchlist};
-use super::work::Work;
+use super::work::OwnedCommand;
 use crate::protocol::{Args, Failure, Rope};
 
 /// A connection's state of `WATCH`, `MULTI` and `EXEC`.
@@ -46,15 +46,15 @@ pub(crate) struct MultiState {
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     /// The queued commands that groups execute.
-    pub(crate) keyed_work: Work,
+    pub(crate) key_commands: OwnedCommand,
     /// The current database, after the `SELECT`s that are queued so far.
     pub(crate) database: u8,
     /// The number of queued commands, with or without keys.
     pub(crate) command_count: usize,
     /// The commands without keys, each with its position in the transaction.
     pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
-    /// The commands in `keyed_work` that only read the whole keyspace, such as `DBSIZE`, in the same form as
-    /// `keyless_commands`.
+    /// The queued commands that only read the whole keyspace, such as `DBSIZE`, each with its position in the
+    /// transaction. They are also in `key_commands`.
     pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
     /// The size in bytes of `keyless_commands` and `keyspace_reads` together.
     pub(crate) keyless_bytes: usize,
@@ -76,14 +76,14 @@ impl Transaction {
     }
 
     /// The arguments of each queued command that has keys.
-    pub(crate) fn calls(&self) -> impl Iterator<Item = Vec<&[u8]>> {
-        let calls = &self.keyed_work.calls;
+    pub(crate) fn key_command_args(&self) -> impl Iterator<Item = Vec<&[u8]>> {
+        let calls = &self.key_commands.calls;
         let arguments = move |call| calls.arguments(call).map(|range| calls.get(range)).collect();
         calls.arguments(0..calls.len()).map(arguments)
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.keyed_work.calls.len() + self.keyed_work.sources.bytes() + self.keyless_bytes
+        self.key_commands.calls.len() + self.key_commands.sources.bytes() + self.keyless_bytes
     }
 
     /// Whether the transaction may write or publish.
@@ -97,11 +97,11 @@ impl Transaction {
     }
 
     /// Adds the source of the script whose call is added next.
-    pub(crate) fn add_source(&mut self, source: Rc<ScriptSource>) {
-        self.keyed_work.sources.add(self.keyed_work.key_counts.len(), source);
+    pub(crate) fn add_script_source(&mut self, source: Rc<ScriptSource>) {
+        self.key_commands.sources.add(self.key_commands.key_counts.len(), source);
     }
 
-    /// Queues a call made of `head` and `args`. `command` and `all` are the original command and its arguments.
+    /// Queues a command for its group, encoded from `head` and `args`. `command` and `all` are as the client sent them.
     pub(crate) fn add_call(
         &mut self,
         command: &'static Command,
@@ -111,24 +111,24 @@ impl Transaction {
         slots: impl Iterator<Item = Slot>,
     ) {
         self.command_ids.push(command.id);
-        let before = self.keyed_work.slots.len();
-        self.keyed_work.slots.extend(slots);
-        self.keyed_work.key_counts.push(self.keyed_work.slots.len() - before);
-        self.keyed_work.traits |=
-            Traits::from_slots(command, all, &self.keyed_work.slots[before..])
+        let before = self.key_commands.slots.len();
+        self.key_commands.slots.extend(slots);
+        self.key_commands.key_counts.push(self.key_commands.slots.len() - before);
+        self.key_commands.traits |=
+            Traits::from_slots(command, all, &self.key_commands.slots[before..])
                 | Traits::ANY_KEYS.only_if(command.runs_script())
                 | Traits::from_command(command, all) & Traits::ANY_KEYS
                 | Traits::KEYSPACE.only_if(command.has(Flags::KEYSPACE));
-        self.keyed_work.calls.push_length(head.len() + args.size());
-        self.keyed_work.calls.tail().extend_from_slice(head);
-        args.append_to(&mut self.keyed_work.calls);
-        self.long_command_bytes += if args.is_long() { args.size() } else { 0 };
+        self.key_commands.calls.push_length(head.len() + args.size());
+        self.key_commands.calls.tail().extend_from_slice(head);
+        args.append_to(&mut self.key_commands.calls);
+        self.long_command_bytes += if args.is_long_command() { args.size() } else { 0 };
     }
 
     /// Finalizes the queued commands for `EXEC`; idempotent. A transaction without keys is sent to `any_slot`.
     pub(crate) fn prepare_exec(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
         self.detach_keyspace_reads();
-        let work = &mut self.keyed_work;
+        let work = &mut self.key_commands;
         work.slots.truncate(work.key_counts.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
         work.watched_keys = watched.to_vec();
@@ -144,15 +144,15 @@ impl Transaction {
     /// `DBSIZE` of a monitoring tool then locks no slot, and needs no disk.
     fn detach_keyspace_reads(&mut self) {
         if !self.keyspace_reads.is_empty()
-            && self.keyspace_reads.len() == self.keyed_work.key_counts.len()
+            && self.keyspace_reads.len() == self.key_commands.key_counts.len()
         {
-            (self.keyed_work, self.command_ids) = Default::default();
+            (self.key_commands, self.command_ids) = Default::default();
             self.keyless_commands.extend(self.keyspace_reads.drain(..));
             self.keyless_commands.make_contiguous().sort_by_key(|(position, _)| *position);
         }
     }
 
-    pub(crate) fn into_exec(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
+    pub(crate) fn into_exec_progress(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
         let (command_count, keyless_commands) = (self.command_count, self.keyless_commands);
         ExecProgress { command_count, answered_count: 0, keyless_commands, keyed_call, may_abort }
     }
@@ -174,9 +174,9 @@ pub(crate) struct ExecProgress {
 /// The state of the one call that holds a transaction's commands with keys.
 #[derive(Debug)]
 pub(crate) enum ExecCall {
-    Unsent(&'static Command, Plan, Box<Work>),
+    Unsent(&'static Command, Plan, Box<OwnedCommand>),
     InFlight,
-    /// The call has succeeded, and these replies are not sent to the client yet.
+    /// The transaction's commands with keys have run, and these replies are not sent to the client yet.
     Answered(std::vec::IntoIter<Rope>),
     /// The call has failed, and each of its commands is answered with this error.
     Failed(Failure),

@@ -13,7 +13,7 @@ use super::rope::{Rope, SharedBytes};
 pub(crate) const IN_PLACE_LIMITS: Limits =
     Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
 
-/// The maximum bytes of a long call that the client core accepts outside the call's main buffer.
+/// The maximum bytes of a long request that may lie outside its largest buffer, if that is sent without copying.
 pub(crate) const ENVELOPE_BYTES_MAX: usize = 512 << 10;
 
 /// The position of the inner command's name among the arguments of `ONCE`.
@@ -39,7 +39,7 @@ impl<'a> Args<'a> {
         Self { ranges, bytes: buffer, buffer: Some(buffer) }
     }
 
-    pub(crate) const fn is_long(self) -> bool {
+    pub(crate) const fn is_long_command(self) -> bool {
         self.buffer.is_some()
     }
 

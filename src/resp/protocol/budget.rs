@@ -55,7 +55,7 @@ impl MemoryBudget {
 }
 
 impl MemoryCharge {
-    /// A further charge on the same budget.
+    /// Counts `bytes` more against this charge's memory budget, until the returned value is dropped.
     pub(crate) fn new_charge(&self, bytes: usize) -> Self {
         self.used.iter().for_each(|used| used.set(used.get() + bytes));
         Self { used: self.used.clone(), bytes }

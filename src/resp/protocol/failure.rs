@@ -17,9 +17,9 @@ use sunstar_client::{CommandError, Outcome, Rejection};
 use super::errors::{NOT_AN_INTEGER, OOM_ERROR, VALUE_TOO_LARGE};
 
 /// The failure of a command that was executed, but whose reply cannot be parsed.
-pub(crate) const BAD_REPLY: Failure = Failure::Unknown(Uncertainty::UnreadableReply);
+pub(crate) const BAD_REPLY: Failure = Failure::Unknown(UnknownOutcome::UnreadableReply);
 
-pub(crate) const UNANSWERED_WRITE: Failure = Failure::Unknown(Uncertainty::Unanswered);
+pub(crate) const UNANSWERED_WRITE: Failure = Failure::Unknown(UnknownOutcome::Unanswered);
 
 /// The reply to a call, still encoded, or its failure.
 pub(crate) type CallResult = Result<super::SharedBytes, Failure>;
@@ -34,7 +34,7 @@ pub(crate) enum Failure {
     /// The gateway has abandoned the command, and no part of it has run.
     Refused(Refusal),
     /// The command may have run, wholly or in part.
-    Unknown(Uncertainty),
+    Unknown(UnknownOutcome),
     /// The group lacks one of the call's slots, and has run nothing.
     SlotElsewhere,
     /// The group is of a cluster version that does not know the call. Holds the group's reply.
@@ -69,7 +69,7 @@ pub(crate) enum Refusal {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Uncertainty {
+pub(crate) enum UnknownOutcome {
     Unanswered,
     UnreadableReply,
     /// A split command has run in some slots, and has failed in another with the given cause.
@@ -81,7 +81,7 @@ pub(crate) enum Uncertainty {
 pub(crate) enum PartialEffect {
     SomeKeys,
     SomeFlushed,
-    SwappedBelowSlot(Slot),
+    DbsSwappedBelowSlot(Slot),
 }
 
 /// The classes of error replies that the gateway tells apart.
@@ -89,7 +89,7 @@ pub(crate) enum PartialEffect {
 pub(crate) enum ErrorClass {
     /// The reply begins with `ERR`: sending the command again does not help.
     Invalid,
-    /// An `ERR` for a call that the group cannot parse. Cluster version 4 returns it for newer transaction steps.
+    /// An `ERR` for a request that the group cannot parse, as cluster version 4 returns for newer commit requests.
     Malformed,
     /// The reply begins with `TRYAGAIN` or `CLUSTERDOWN`: nothing has run, because a group or a key is unavailable for now.
     Outage,
@@ -115,7 +115,7 @@ impl Failure {
     }
 
     pub(crate) fn partly_executed(extent: PartialEffect, cause: Self) -> Self {
-        Self::Unknown(Uncertainty::Partial(extent, Box::new(cause)))
+        Self::Unknown(UnknownOutcome::Partial(extent, Box::new(cause)))
     }
 
     pub(crate) const fn code(&self) -> ErrorClass {
@@ -182,17 +182,20 @@ impl Display for Failure {
             Self::Refused(refusal) => f.write_str(refusal.text()),
             Self::SlotElsewhere => f.write_str(SLOT_ELSEWHERE),
             Self::VersionTooOld(text) | Self::Redis(_, text) => f.write_str(text),
-            Self::Unknown(Uncertainty::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
-            Self::Unknown(Uncertainty::UnreadableReply) => f.write_str(
+            Self::Unknown(UnknownOutcome::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
+            Self::Unknown(UnknownOutcome::UnreadableReply) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(Uncertainty::Partial(PartialEffect::SomeKeys, cause)) => {
+            Self::Unknown(UnknownOutcome::Partial(PartialEffect::SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(PartialEffect::SomeFlushed, cause)) => {
+            Self::Unknown(UnknownOutcome::Partial(PartialEffect::SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(Uncertainty::Partial(PartialEffect::SwappedBelowSlot(slot), cause)) => {
+            Self::Unknown(UnknownOutcome::Partial(
+                PartialEffect::DbsSwappedBelowSlot(slot),
+                cause,
+            )) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }

@@ -11,7 +11,7 @@ use super::args::Args;
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The keys of a command whose arity is checked.
-pub(crate) fn find<'a>(
+pub(crate) fn command_keys<'a>(
     command: &Command,
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> + Clone {
@@ -49,7 +49,7 @@ pub(crate) fn slot_of_command<'a>(
 ) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
     match command.single_key_position().and_then(|at| args.get(at)) {
         Some(key) => Ok(Some((key, checked_slot(key)?))),
-        None => slot_of(find(command, args)),
+        None => slot_of(command_keys(command, args)),
     }
 }
 
@@ -94,5 +94,5 @@ pub(crate) fn declared_keys<'a>(
     command: &Command,
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> + Clone {
-    find(command, args).filter(|key| !key.is_empty())
+    command_keys(command, args).filter(|key| !key.is_empty())
 }

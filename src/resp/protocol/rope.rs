@@ -1,5 +1,5 @@
-//! Calls and replies that may be too long to be copied in one event-loop turn. They are put together from the buffers
-//! that their parts arrived in.
+//! Ropes: requests and replies that stay in the several buffers in which they arrived, because they may be too long to
+//! copy in one event-loop turn.
 
 use std::ops::{Deref, Range};
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::budget::{MemoryBudget, MemoryCharge};
 
 /// Up to this size in bytes, a piece costs less to copy than to share.
-const COPY_BYTES_MAX: usize = 64;
+const COPIED_PIECE_MAX: usize = 64;
 
 /// The size at which a rope starts a new tail buffer, which bounds the bytes that a reallocation moves.
 const TAIL_BYTES_MAX: usize = 1 << 20;
@@ -95,7 +95,7 @@ impl Rope {
     }
 
     pub(crate) fn push(&mut self, piece: SharedBytes) {
-        if piece.len() <= COPY_BYTES_MAX {
+        if piece.len() <= COPIED_PIECE_MAX {
             return self.tail().extend_from_slice(&piece);
         }
         self.freeze_tail();
@@ -112,7 +112,7 @@ impl Rope {
         while !range.is_empty() {
             let (piece, bytes) = other.contiguous_prefix(range.clone());
             match piece {
-                Some(piece) if bytes.len() > COPY_BYTES_MAX => self.push(piece.slice_ref(bytes)),
+                Some(piece) if bytes.len() > COPIED_PIECE_MAX => self.push(piece.slice_ref(bytes)),
                 _ => self.tail().extend_from_slice(bytes),
             }
             range.start += bytes.len();

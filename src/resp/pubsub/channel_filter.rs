@@ -9,7 +9,7 @@ use sunstar_wire::pubsub::{ChannelFilter, Kind, Recipients, Request};
 
 use super::state::PubSub;
 use super::subscriptions::SUBSCRIBE_NAMES;
-use super::waiter::{SubscribeAck, Waiter};
+use super::waiter::{ResponseWaiter, SubscribeAck};
 use crate::connection::{Connection, DeferredReply};
 use crate::context::Context;
 use crate::protocol::Verdict;
@@ -33,26 +33,26 @@ impl PubSub {
             state.write_ack(SUBSCRIBE_NAMES, kind, Some(name));
             if state.auth.login.is_some() {
                 let bit = ChannelFilter::bit_of(kind, name);
-                self.subscription_filter.announced.insert(bit);
-                is_known &= self.subscription_filter.confirmed.contains(bit);
+                self.subscription_filter.sent_to_brokers.insert(bit);
+                is_known &= self.subscription_filter.acked_by_brokers.contains(bit);
             }
         }
         if is_known {
             return Verdict::Done;
         }
         let (replies, awaited_filter) =
-            (state.replies.out.split_off(start), self.subscription_filter.announced.clone());
+            (state.replies.out.split_off(start), self.subscription_filter.sent_to_brokers.clone());
         let reply = DeferredReply { no_reply: true, ..state.begin_exclusive(cx.now) };
         self.subscription_filter.waiting_commands += 1;
         let ack = SubscribeAck { reply, replies, awaited_filter };
-        self.announce_filter(cx, Waiter::Subscription(Box::new(ack)));
+        self.announce_filter(cx, ResponseWaiter::Subscription(Box::new(ack)));
         Verdict::InFlight
     }
 
     /// Confirms subscriptions that all brokers know of now. Messages that came meanwhile follow the confirmation.
     pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &SubscribeAck) {
         self.subscription_filter.waiting_commands -= 1;
-        self.subscription_filter.confirmed.clone_from(&confirmation.awaited_filter);
+        self.subscription_filter.acked_by_brokers.clone_from(&confirmation.awaited_filter);
         if let Some(state) =
             cx.connections.get_mut(confirmation.reply.connection).filter(|it| !it.is_closed)
         {
@@ -62,7 +62,7 @@ impl PubSub {
     }
 
     /// Counts a message that had no receiver on this core, and narrows the core's message filter if that is due.
-    pub(super) fn record_unmatched(&mut self, cx: &mut Context) {
+    pub(super) fn count_unmatched_message(&mut self, cx: &mut Context) {
         let listening = &mut self.subscription_filter;
         listening.unmatched_count += 1;
         let due =
@@ -78,16 +78,18 @@ impl PubSub {
                 needed.insert(ChannelFilter::bit_of(kind, name));
             }
         }
-        if needed != listening.announced {
-            (listening.confirmed, listening.announced) = (needed.clone(), needed);
-            self.announce_filter(cx, Waiter::NoClient);
+        if needed != listening.sent_to_brokers {
+            (listening.acked_by_brokers, listening.sent_to_brokers) = (needed.clone(), needed);
+            self.announce_filter(cx, ResponseWaiter::NoClient);
         }
     }
 
-    fn announce_filter(&mut self, cx: &mut Context, waiter: Waiter) {
-        let batch =
-            Request::SetFilter(CoreId(cx.settings.core), &self.subscription_filter.announced.0)
-                .into();
+    fn announce_filter(&mut self, cx: &mut Context, waiter: ResponseWaiter) {
+        let batch = Request::SetFilter(
+            CoreId(cx.settings.core),
+            &self.subscription_filter.sent_to_brokers.0,
+        )
+        .into();
         self.submit_to_broker(cx, Recipients::Node, batch, waiter);
     }
 }

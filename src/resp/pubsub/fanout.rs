@@ -11,11 +11,11 @@ use super::state::PubSub;
 use crate::context::{Context, DropReason, Output};
 use crate::node::Parameter;
 
-/// The lower bound, in bytes, of the limit on subscribers' copies of one batch of messages.
+/// The bytes that may always be used to copy one batch of published messages to subscribers.
 const FANOUT_BYTES_FLOOR: u64 = 32 << 20;
 
-/// The matching steps that every pattern is guaranteed, even if other patterns have spent the batch's budget.
-pub(super) const MATCH_STEPS_MIN: u64 = 4_096;
+/// The glob matching steps that each subscribed pattern gets, even if others have spent the message batch's budget.
+pub(super) const GLOB_STEPS_MIN: u64 = 4_096;
 
 const PATTERN_TOO_SLOW: DropReason =
     DropReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
@@ -23,15 +23,15 @@ pub(super) const LOST: DropReason = DropReason::Other("it may have missed Pub/Su
 pub(super) const FANOUT_TOO_LARGE: DropReason =
     DropReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
 
-/// The memory and matching work that remain available for one batch from the broker.
-pub(crate) struct BatchLimits {
+/// The bytes and glob matching steps left for delivering one batch of published messages to subscribers.
+pub(crate) struct FanoutBudget {
     /// The bytes that are left for the subscribers' copies of messages.
     pub(super) remaining_bytes: u64,
     /// The steps that are left for matching patterns.
     pub(super) match_budget: Budget,
 }
 
-impl BatchLimits {
+impl FanoutBudget {
     pub(crate) fn new(cx: &Context) -> Self {
         Self { remaining_bytes: fanout_bytes_max(cx), match_budget: Budget::default() }
     }
@@ -43,14 +43,14 @@ impl PubSub {
         &mut self,
         cx: &mut Context,
         request: Request<'_>,
-        left: &mut BatchLimits,
+        left: &mut FanoutBudget,
     ) -> PubSubReply {
         let mut answer = PubSubReply::default();
         match request {
             Request::Publish(kind, channel, message) => {
                 answer.match_count = self.publish(cx, kind, channel, Ok(message), left);
                 if answer.match_count == 0 {
-                    self.record_unmatched(cx);
+                    self.count_unmatched_message(cx);
                 }
             }
             Request::Begin(id, kind, channel, length) => {
@@ -68,7 +68,7 @@ impl PubSub {
             }
             Request::ListChannels(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
-                    left.match_budget.top_up(MATCH_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
+                    left.match_budget.top_up(GLOB_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
                     match left.match_budget.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
                         Some(false) => {}
@@ -77,7 +77,7 @@ impl PubSub {
                 }
             }
             Request::Configure(setting) => self.notifications = self.notifications.max(setting),
-            Request::MessagesLost(age) => self.disconnect_older_than(cx, age),
+            Request::MessagesLost(age) => self.close_subscribers_older_than(cx, age),
             Request::SetFilter(..) => {}
             Request::Command(..) => unreachable!("it concerns no subscriber"),
         }
@@ -91,7 +91,7 @@ impl PubSub {
         kind: Kind,
         channel: &[u8],
         message: Result<&[u8], DropReason>,
-        BatchLimits { remaining_bytes, match_budget }: &mut BatchLimits,
+        FanoutBudget { remaining_bytes, match_budget }: &mut FanoutBudget,
     ) -> u32 {
         let limit = cx.stats.parameters.get_u64(Parameter::PubSubHardLimit);
         let (subscribers, mut count) = (&self.subscribers, 0);
@@ -137,7 +137,7 @@ impl PubSub {
         for (pattern, connections) in
             subscribers[Kind::Pattern as usize].iter().take_while(|_| kind == Kind::Channel)
         {
-            match_budget.top_up(MATCH_STEPS_MIN);
+            match_budget.top_up(GLOB_STEPS_MIN);
             match match_budget.matches(pattern, channel) {
                 Some(true) => send(connections, &[b"pmessage", pattern, channel]),
                 Some(false) => {}
@@ -154,7 +154,7 @@ impl PubSub {
     }
 
     /// Disconnects subscribers that may have lost messages, because Redis clients have no other way to detect a loss.
-    fn disconnect_older_than(&mut self, cx: &mut Context, age: Micros) {
+    fn close_subscribers_older_than(&mut self, cx: &mut Context, age: Micros) {
         for connection in self.clients() {
             if let Some(state) = cx.connections.get_mut(connection)
                 && state.subscriber.as_ref().is_some_and(|it| cx.now.since(it.subscribed_at) >= age)

@@ -14,7 +14,7 @@ mod state;
 mod subscriptions;
 mod waiter;
 
-pub(crate) use fanout::BatchLimits;
+pub(crate) use fanout::FanoutBudget;
 pub(crate) use notifications::{event_letters, format_event_classes, parse_event_classes};
 pub(crate) use sentinel_events::announce_to_subscribers;
 pub(crate) use state::PubSub;

@@ -1,11 +1,11 @@
 //! The setting `notify-keyspace-events`, which holds for the whole cluster.
 
 use sunstar_base::Slot;
-use sunstar_wire::pubsub::{Notifications, Request};
+use sunstar_wire::pubsub::{KeyspaceEventsConfig, Request};
 
 use super::state::PubSub;
 use crate::context::Context;
-use crate::node::View;
+use crate::node::TopologyView;
 use crate::node_wide::Broadcasts;
 
 /// The classes of keyspace events that the letter `A` stands for.
@@ -14,7 +14,7 @@ const ALL_EVENTS: &str = "g$lshzxetd";
 /// The letters that `A` does not include, in the order of `CONFIG GET`.
 const EXTRA_EVENT_LETTERS: &str = "nKEm";
 
-/// Parses the setting into [`Notifications::classes`].
+/// Parses the setting into [`KeyspaceEventsConfig::classes`].
 pub(crate) fn parse_event_classes(text: &str) -> Result<u128, &'static str> {
     text.chars().try_fold(0, |letters, letter| match letter {
         'A' => Ok(letters | parse_event_classes(ALL_EVENTS)?),
@@ -25,7 +25,7 @@ pub(crate) fn parse_event_classes(text: &str) -> Result<u128, &'static str> {
     })
 }
 
-pub(crate) fn format_event_classes(setting: Notifications) -> String {
+pub(crate) fn format_event_classes(setting: KeyspaceEventsConfig) -> String {
     event_letters(setting.classes).replace(ALL_EVENTS, "A")
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn event_letters(letters: u128) -> String {
 /// Whether a message is a keyspace event for a key whose master is another node.
 ///
 /// Cluster clients subscribe on every node, so they would get duplicates if events are sent to all nodes for plain clients.
-pub(super) fn is_other_node_event(view: &View, channel: &[u8], message: &[u8]) -> bool {
+pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: &[u8]) -> bool {
     let key = if channel.starts_with(b"__keyspace@") {
         channel.splitn(2, |&byte| byte == b':').nth(1)
     } else {
@@ -57,8 +57,8 @@ impl PubSub {
         classes: u128,
     ) {
         let set_at = cx.wall_time().0.max(self.notifications.set_at.saturating_add(1));
-        let to_all_nodes = cx.listeners.has_plain();
-        let request = Request::Configure(Notifications { set_at, classes, to_all_nodes });
+        let to_all_nodes = cx.listeners.has_standalone();
+        let request = Request::Configure(KeyspaceEventsConfig { set_at, classes, to_all_nodes });
         self.query_cluster_first(cx, broadcasts, request.into());
     }
 }

@@ -6,7 +6,7 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
 
-use super::fanout::{BatchLimits, FANOUT_TOO_LARGE, LOST, MATCH_STEPS_MIN, fanout_bytes_max};
+use super::fanout::{FANOUT_TOO_LARGE, FanoutBudget, GLOB_STEPS_MIN, LOST, fanout_bytes_max};
 use super::state::{PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
@@ -27,7 +27,7 @@ impl PubSub {
     ) -> bool {
         let mut patterns = self.subscribers[Kind::Pattern as usize].keys();
         let may_match = |pattern: &Vec<u8>| {
-            budget.top_up(MATCH_STEPS_MIN);
+            budget.top_up(GLOB_STEPS_MIN);
             budget.matches(pattern, channel) != Some(false)
         };
         if !(self.subscribers[kind as usize].contains_key(channel)
@@ -55,7 +55,7 @@ impl PubSub {
         id: BatchId,
         offset: usize,
         piece: &[u8],
-        left: &mut BatchLimits,
+        left: &mut FanoutBudget,
     ) -> u32 {
         let Some(arrival) = self.partial_messages.get_mut(&id) else { return 0 };
         let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
@@ -78,7 +78,7 @@ impl PubSub {
         let is_over =
             |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
-            self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut BatchLimits::new(cx));
+            self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut FanoutBudget::new(cx));
         }
     }
 }

@@ -3,9 +3,9 @@
 use sunstar_wire::pubsub::{BATCH_BYTES_MAX, Batch, PubSubReply, Recipients, ToBroker};
 
 use super::state::PubSub;
-use super::waiter::{ReplyFormat, Waiter};
+use super::waiter::{ReplyFormat, ResponseWaiter};
 use crate::connection::{
-    Connection, DeferredReply, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
+    Connection, DeferredPublish, DeferredReply, IN_FLIGHT_COMMANDS_MAX, SHORT_COMMAND_MAX,
 };
 use crate::context::{Context, Output};
 use crate::node_wide::Broadcasts;
@@ -29,7 +29,7 @@ impl PubSub {
         cx: &mut Context,
         recipients: Recipients,
         batch: Batch,
-        waiter: Waiter,
+        waiter: ResponseWaiter,
     ) {
         let size = batch.size() + COMMAND_OVERHEAD;
         self.last_ticket += 1;
@@ -47,7 +47,7 @@ impl PubSub {
     /// keyspace events could overtake it, or if their replies could overtake it on the way to its own client.
     pub(crate) fn may_defer_publish(&self, state: &Connection, bytes: usize) -> bool {
         let has_capacity =
-            state.batch.held_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
+            state.batch.deferred_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
         let has_events = self.notifications.has_class(b'K') || self.notifications.has_class(b'E');
         state.batch.in_flight > 0
             && has_capacity
@@ -56,14 +56,19 @@ impl PubSub {
             && state.subscriber.is_none()
     }
 
-    pub(crate) fn publish_held(&mut self, cx: &mut Context, message: HeldMessage) {
-        let HeldMessage { reply, audience, batch } = message;
-        self.submit_to_broker(cx, audience, batch, Waiter::Command(reply, ReplyFormat::Count));
+    pub(crate) fn publish_deferred(&mut self, cx: &mut Context, message: DeferredPublish) {
+        let DeferredPublish { reply, audience, batch } = message;
+        self.submit_to_broker(
+            cx,
+            audience,
+            batch,
+            ResponseWaiter::Command(reply, ReplyFormat::Count),
+        );
     }
 
     /// Sends a batch to every gateway of the cluster, without waiting for responses.
     pub(crate) fn broadcast(&mut self, cx: &mut Context, batch: Batch) {
-        self.submit_to_broker(cx, Recipients::Cluster, batch, Waiter::NoClient);
+        self.submit_to_broker(cx, Recipients::Cluster, batch, ResponseWaiter::NoClient);
     }
 
     /// Sends a batch to every gateway of the cluster, and delays the all-cores request that was just queued until they
@@ -75,7 +80,12 @@ impl PubSub {
         batch: Batch,
     ) {
         let inquiry = broadcasts.unsent.pop_back().expect("the caller has asked");
-        self.submit_to_broker(cx, Recipients::Cluster, batch, Waiter::Broadcast(Box::new(inquiry)));
+        self.submit_to_broker(
+            cx,
+            Recipients::Cluster,
+            batch,
+            ResponseWaiter::Broadcast(Box::new(inquiry)),
+        );
     }
 
     /// Queries all gateways of the cluster, or only this node's for a cluster client, which sums up the nodes itself.
@@ -100,7 +110,7 @@ impl PubSub {
     ) -> Verdict {
         let recipients =
             if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
-        let waiter = Waiter::Prefetch(state.begin_exclusive(cx.now));
+        let waiter = ResponseWaiter::RerunCommand(state.begin_exclusive(cx.now));
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::Wait
     }
@@ -121,7 +131,7 @@ impl PubSub {
             return cx.postpone(state);
         }
         let format = if long_bytes > 0 { ReplyFormat::LongMessageCount } else { format };
-        let waiter = Waiter::Command(state.begin_exclusive(cx.now), format);
+        let waiter = ResponseWaiter::Command(state.begin_exclusive(cx.now), format);
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::InFlight
     }
@@ -135,11 +145,11 @@ impl PubSub {
     ) {
         let (waiter, size) = self.broker_requests.remove(&ticket).expect("an outcome comes once");
         if self.is_congested() {
-            cx.release_postponed();
+            cx.retry_postponed_commands();
         }
         self.submitted_bytes -= size;
         match waiter {
-            Waiter::Command(awaited, format) => {
+            ResponseWaiter::Command(awaited, format) => {
                 cx.complete_deferred(&awaited, |_, writer| match answers {
                     Some(answers) => format.write(answers, writer),
                     None if matches!(format, ReplyFormat::LongMessageCount) => {
@@ -148,19 +158,21 @@ impl PubSub {
                     None => writer.error(VERSION_TOO_OLD),
                 });
             }
-            Waiter::Broadcast(mut broadcast) => {
+            ResponseWaiter::Broadcast(mut broadcast) => {
                 broadcast.merged = answers.and_then(<[PubSubReply]>::first).cloned();
                 broadcasts.unsent.push_back(*broadcast);
             }
-            Waiter::Prefetch(DeferredReply { connection, position, .. }) => {
+            ResponseWaiter::RerunCommand(DeferredReply { connection, position, .. }) => {
                 let Some(state) = cx.connections.get_mut(connection) else { return };
                 let answer = answers.and_then(<[PubSubReply]>::first).cloned().unwrap_or_default();
                 state.prefetch.get_or_insert_default().query_response = Some(answer);
                 state.complete(position, true, |_| {});
                 cx.resume_connection(connection);
             }
-            Waiter::Subscription(confirmation) => self.confirm_subscriptions(cx, &confirmation),
-            Waiter::NoClient => {}
+            ResponseWaiter::Subscription(confirmation) => {
+                self.confirm_subscriptions(cx, &confirmation);
+            }
+            ResponseWaiter::NoClient => {}
         }
     }
 }

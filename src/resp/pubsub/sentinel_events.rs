@@ -3,7 +3,7 @@
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::Kind;
 
-use super::fanout::MATCH_STEPS_MIN;
+use super::fanout::GLOB_STEPS_MIN;
 use crate::context::Context;
 use crate::node::{Listener, NO_PASSWORD_SETTING};
 
@@ -29,7 +29,7 @@ pub(crate) fn announce_to_subscribers(
             receive(None);
         }
         for pattern in &own.names[Kind::Pattern as usize] {
-            budget.top_up(MATCH_STEPS_MIN);
+            budget.top_up(GLOB_STEPS_MIN);
             let is_selected = is_expected || lacks_login || pattern != b"*";
             if is_selected && budget.matches(pattern, channel) == Some(true) {
                 receive(Some(pattern.clone()));

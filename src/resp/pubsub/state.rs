@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{ConnectionId, Time};
-use sunstar_wire::pubsub::{BatchId, ChannelFilter, Kind, Notifications};
+use sunstar_wire::pubsub::{BatchId, ChannelFilter, KeyspaceEventsConfig, Kind};
 
-use super::waiter::Waiter;
+use super::waiter::ResponseWaiter;
 use crate::context::DropReason;
 use crate::stats::PubSubCounts;
 
@@ -15,11 +15,11 @@ pub(crate) struct PubSub {
     /// unauthenticated subscriptions, which must not receive published messages.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// The requests in flight at the broker, by ticket, each with its size.
-    pub(super) broker_requests: BTreeMap<u64, (Waiter, usize)>,
+    pub(super) broker_requests: BTreeMap<u64, (ResponseWaiter, usize)>,
     pub(super) submitted_bytes: usize,
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
     pub(super) last_ticket: u64,
-    pub(crate) notifications: Notifications,
+    pub(crate) notifications: KeyspaceEventsConfig,
     pub(super) subscription_filter: Box<SubscriptionFilter>,
 }
 
@@ -27,10 +27,10 @@ pub(crate) struct PubSub {
 #[derive(Debug)]
 pub(super) struct SubscriptionFilter {
     /// The message filter that was last sent to the brokers. It covers every subscription.
-    pub(super) announced: ChannelFilter,
-    /// The subset of `announced` that every broker has acknowledged, and that no update in flight removes.
-    pub(super) confirmed: ChannelFilter,
-    /// The number of subscribe commands that await the brokers' acknowledgement. Until it is 0, `announced` only grows.
+    pub(super) sent_to_brokers: ChannelFilter,
+    /// The subset of `sent_to_brokers` that every broker has acknowledged, and that no update in flight removes.
+    pub(super) acked_by_brokers: ChannelFilter,
+    /// The number of subscribe commands that await the brokers' acknowledgement. Until it is 0, `sent_to_brokers` only grows.
     pub(super) waiting_commands: usize,
     /// The number of messages without a local receiver since the filter was last computed.
     pub(super) unmatched_count: usize,
@@ -38,8 +38,8 @@ pub(super) struct SubscriptionFilter {
 
 impl Default for SubscriptionFilter {
     fn default() -> Self {
-        let (announced, confirmed) = (ChannelFilter::ALL, ChannelFilter::ALL);
-        Self { announced, confirmed, waiting_commands: 0, unmatched_count: 0 }
+        let (sent_to_brokers, acked_by_brokers) = (ChannelFilter::ALL, ChannelFilter::ALL);
+        Self { sent_to_brokers, acked_by_brokers, waiting_commands: 0, unmatched_count: 0 }
     }
 }
 

@@ -91,7 +91,7 @@ pub(crate) fn route_shard_channels<'a>(
     } else if has_local_replica(cx, slot) {
         // Plain clients subscribe on any node, also outside the group.
         let group = Recipients::Group(cx.view.group_of(slot));
-        return Ok(if cx.listeners.has_plain() { Recipients::Cluster } else { group });
+        return Ok(if cx.listeners.has_standalone() { Recipients::Cluster } else { group });
     } else if let Some((host, port)) = cx.view.redirect_address(slot, state.client.listener.index) {
         format!("MOVED {slot} {host}:{port}").into()
     } else {

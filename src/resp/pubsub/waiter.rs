@@ -15,11 +15,11 @@ const TOO_MANY_CLIENTS: &str =
 
 /// The party that waits for the broker's response.
 #[derive(Debug)]
-pub(crate) enum Waiter {
+pub(crate) enum ResponseWaiter {
     Command(DeferredReply, ReplyFormat),
     Broadcast(Box<Broadcast>),
-    /// A command that is executed again, and then finds the answer in its `Prefetch`.
-    Prefetch(DeferredReply),
+    /// A command that is executed again once the response is stored in its connection's `Prefetch`.
+    RerunCommand(DeferredReply),
     Subscription(Box<SubscribeAck>),
     NoClient,
 }

@@ -9,15 +9,16 @@ use crate::blocking::submit_blocking;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{
-    CallKind, Plan, PlanContext, ReadValidation, Route, Summary, Traits, WaitSite, Work, plan_work,
+    BlockingLocation, CallKind, CommandSummary, OwnedCommand, Plan, PlanContext, ReadValidation,
+    Route, Traits, plan_route,
 };
 use crate::protocol::{CROSS_SLOT, Verdict};
 
 impl Router {
-    /// Plans work, and admits it to its connection's commands in flight. The caller must then begin the work.
+    /// Routes a command or transaction, and adds it to its connection's commands in flight. The caller must start it.
     ///
     /// # Errors
-    /// [`Verdict::Wait`] if the work must wait for those commands; [`Verdict::Rejected`] if `command` has got an error.
+    /// [`Verdict::Wait`] if it must wait for those commands; [`Verdict::Rejected`] if `command` has got an error.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
     pub(crate) fn admit(
@@ -25,7 +26,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        work: Summary<'_>,
+        work: CommandSummary<'_>,
     ) -> Result<Plan, Verdict> {
         if !state.mode().proxies()
             && !work.has(Traits::KEYLESS)
@@ -40,7 +41,7 @@ impl Router {
             return Err(self.reject_cross_slot(cx, state, command, work));
         }
         let plan = state.admit_plan(plan, work.traits).ok_or(Verdict::Wait)?;
-        if plan.reports_reads
+        if plan.reports_read_keys
             && let Some(tracking) = &mut state.tracking
         {
             tracking.changed_during_script.get_or_insert_default();
@@ -50,9 +51,15 @@ impl Router {
 
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn plan_work(&self, cx: &Context, state: &Connection, work: Summary<'_>) -> Plan {
-        let is_releasing_locks = work.has(Traits::ANY_KEYS) && self.merger.is_releasing(work.slots);
-        plan_work(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
+    pub(super) fn plan_work(
+        &self,
+        cx: &Context,
+        state: &Connection,
+        work: CommandSummary<'_>,
+    ) -> Plan {
+        let is_releasing_locks =
+            work.has(Traits::ANY_KEYS) && self.merger.is_releasing_locks(work.slots);
+        plan_route(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
     }
 
     #[inline]
@@ -66,8 +73,8 @@ impl Router {
             redis_mode: state.mode(),
             call_bytes_max: cx.calls.client.call_max(),
             routing: state.batch.routing(),
-            is_caching: state.tracking.is_some(),
-            wants_read_keys: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
+            has_client_tracking: state.tracking.is_some(),
+            tracks_script_reads: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
             supports_multi_slot: self.coordination.supports_multi_slot.get(),
             is_releasing_locks: false,
         }
@@ -79,7 +86,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        work: Summary<'_>,
+        work: CommandSummary<'_>,
     ) -> Verdict {
         // Log the remedy instead of replying with it, because libraries hide the reply and expect Redis' exact text.
         if state.mode().proxies()
@@ -94,38 +101,38 @@ impl Router {
         cx.reject(state, command, CROSS_SLOT)
     }
 
-    /// Admits a command's work, and begins it.
-    pub(crate) fn execute_work(
+    /// Routes a command and starts it, unless it must wait for the commands in flight or is rejected.
+    pub(crate) fn admit_and_begin(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        work: Work,
+        work: OwnedCommand,
     ) -> Verdict {
         match self.admit(cx, state, command, work.summary()) {
-            Ok(plan) => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
+            Ok(plan) => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
             Err(status) => status,
         }
     }
 
-    /// Begins work that was admitted. Its outcome becomes a reply of this `shape`.
+    /// Starts a command or transaction on its planned route. Its result becomes a reply of this `shape`.
     ///
     /// # Panics
     /// If the route needs no call, or needs the command itself, as waits at the gateway and keyspace scans do.
-    pub(crate) fn begin_work(
+    pub(crate) fn begin_planned_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
         shape: ReplyShape,
         plan: Plan,
-        work: Work,
+        work: OwnedCommand,
     ) -> Verdict {
         let (slot, shared) = (work.slots[0], &self.coordination);
         match plan.route {
             Route::OneGroup(CallKind::Plain) => {
                 let ticket = cx.submit_call(slot, work.to_call(), work.is_read());
-                cx.begin_plain_call(state, command, plan, shape, ticket)
+                cx.mark_call_in_flight(state, command, plan, shape, ticket)
             }
             Route::LockedBatch => {
                 let pending = state.begin_call(command, plan.access, shape, cx.now);
@@ -149,13 +156,13 @@ impl Router {
                 }
                 status
             }
-            Route::Wait(WaitSite::OneGroup { may_split }) => {
-                submit_blocking(cx, state, command, slot, may_split, &work.to_call())
+            Route::Blocking(BlockingLocation::OneGroup { may_move_to_gateway }) => {
+                submit_blocking(cx, state, command, slot, may_move_to_gateway, &work.to_call())
             }
             Route::Local
             | Route::CrossSlot
             | Route::ValidatedRead(_)
-            | Route::Wait(WaitSite::Gateway) => {
+            | Route::Blocking(BlockingLocation::Gateway) => {
                 unreachable!("{command:?} cannot begin as work: {plan:?}")
             }
         }

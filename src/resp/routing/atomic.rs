@@ -16,11 +16,11 @@ use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
 use super::commit::{CommitClients, CommitDriver, CommitRequest, Coordination};
 use super::stamped_read::{ReadOutcome, StampedRead};
-use super::state::MultiStep;
+use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{
-    CALL_OVERHEAD_MAX, CallKind, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits,
-    Work, hash_prefix_of, is_one_slot,
+    BatchingInfo, CALL_OVERHEAD_MAX, CallKind, CommitSharing, ExecReply, OwnedCommand, Plan, Route,
+    Step, Steps, Traits, hash_prefix_of, is_one_slot,
 };
 use crate::protocol::{
     BAD_REPLY, CallResult, Failure, Refusal, Rope, StepResult, UNANSWERED_WRITE,
@@ -32,18 +32,18 @@ pub(super) struct AtomicJob {
     shared: Rc<Coordination>,
     plan: Plan,
     reply_shape: ReplyShape,
-    work: Work,
-    phase: Phase,
-    /// The work's outcome, from when it is known until it becomes the reply.
+    work: OwnedCommand,
+    phase: AtomicPhase,
+    /// The result of the command or transaction, from when it is known until it becomes the client's reply.
     outcome: Option<CallResult>,
-    /// The reply of a two-round read, used instead of `outcome`.
+    /// The merged reply of a lock-free cross-group read, used instead of `outcome`.
     reply: Option<ExecReply>,
-    /// The optimistic single-group call needed another group, and has delayed the commands pipelined after it.
+    /// Whether the command was sent to one group but needed another, and so delayed the commands pipelined after it.
     was_misrouted: bool,
 }
 
 #[derive(Debug)]
-enum Phase {
+enum AtomicPhase {
     Optimistic,
     Reading(Box<StampedRead>),
     SharedCommit,
@@ -55,28 +55,28 @@ impl AtomicJob {
         shared: Rc<Coordination>,
         plan: Plan,
         shape: ReplyShape,
-        work: Work,
+        work: OwnedCommand,
         steps: &mut Steps<'_>,
     ) -> Self {
         let mut atomic = Self::from_sent_call(shared, plan, shape, work);
         match plan.route {
-            Route::OneGroup(_) => atomic.send_optimistic(steps),
+            Route::OneGroup(_) => atomic.try_in_single_group(steps),
             Route::ValidatedRead(_) if let Some(read) = StampedRead::begin(&atomic.work, steps) => {
-                atomic.phase = Phase::Reading(Box::new(read));
+                atomic.phase = AtomicPhase::Reading(Box::new(read));
             }
             _ => atomic.commit(plan.sharing, steps),
         }
         atomic
     }
 
-    /// Creates a job whose optimistic single-group call is already in flight.
+    /// Creates the job for a command that was already sent to the one group that seems to own all its keys.
     pub(super) const fn from_sent_call(
         shared: Rc<Coordination>,
         plan: Plan,
         reply_shape: ReplyShape,
-        work: Work,
+        work: OwnedCommand,
     ) -> Self {
-        let (phase, was_misrouted) = (Phase::Optimistic, false);
+        let (phase, was_misrouted) = (AtomicPhase::Optimistic, false);
         Self { shared, plan, reply_shape, work, phase, outcome: None, reply: None, was_misrouted }
     }
 
@@ -85,12 +85,12 @@ impl AtomicJob {
         self.outcome.as_ref()
     }
 
-    /// The prefix of the work's call, which asks for the keys that scripts have read if the plan wants them.
+    /// Returns the request prefix that asks which keys scripts have read, if `CLIENT TRACKING` needs that.
     fn call_prefix(&self) -> Vec<u8> {
-        call_of(self.plan.reports_reads.then_some(TRACK_READS_PREFIX))
+        call_of(self.plan.reports_read_keys.then_some(TRACK_READS_PREFIX))
     }
 
-    fn send_optimistic(&self, steps: &mut Steps<'_>) {
+    fn try_in_single_group(&self, steps: &mut Steps<'_>) {
         let work = &self.work;
         // A call that is sent in chunks cannot be resent with its script sources, so it includes them at once.
         let is_staged = work.size() + CALL_OVERHEAD_MAX > steps.call_bytes_max;
@@ -98,31 +98,37 @@ impl AtomicJob {
         let sources =
             if by_hash.is_empty() { work.sources.call_prefix() } else { hash_prefix_of(&by_hash) };
         let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
-        let is_across = work.has_trait(Traits::KEYSPACE) || !is_one_slot(&work.slots);
+        let is_across = work.has_flag(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
         let step = Step { slot: work.slots[0], tag: 0 };
         steps.send(step, work.call_with_prefix(head), work.is_read());
         steps.last_request().expect("sent just now").sources = by_hash;
     }
 
-    fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
+    fn commit(&mut self, sharing: CommitSharing, steps: &mut Steps<'_>) {
         let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
-        let is_delegated = sharing == Sharing::ScriptInGroup;
+        let is_delegated = sharing == CommitSharing::ScriptInGroup;
         let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
         let primary_slot = work.primary_slot;
-        if sharing != Sharing::Never {
+        if sharing != CommitSharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let has_watch_or_once = primary_slot.is_some() || !work.watched_keys.is_empty();
             let is_pipelined = self.plan.is_pipelined();
-            let merge =
-                MergeInfo { slots, sources, method, has_watch_or_once, primary_slot, is_pipelined };
-            steps.queue_mergeable(call, merge);
-            self.phase = Phase::SharedCommit;
+            let merge = BatchingInfo {
+                slots,
+                sources,
+                method,
+                has_watch_or_once,
+                primary_slot,
+                is_pipelined,
+            };
+            steps.queue_batchable_txn(call, merge);
+            self.phase = AtomicPhase::SharedCommit;
             return;
         }
         work.calls = Rope::default();
-        // A command on the whole keyspace needs a primary slot, because slot ranges are prepared only through the primary.
-        let is_keyspace = work.has_trait(Traits::KEYSPACE);
+        // A whole-keyspace command needs a primary slot (which decides the commit): only that can prepare slot ranges.
+        let is_keyspace = work.has_flag(Traits::KEYSPACE);
         let primary_slot =
             primary_slot.or(is_keyspace.then(|| self.shared.most_contested_slot(&work.slots)));
         let call = (work.sources.call_prefix(), call);
@@ -130,10 +136,10 @@ impl AtomicJob {
             work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient);
         let request = CommitRequest { call, slots: &work.slots, primary_slot, method, clients };
         let commit = CommitDriver::begin(self.shared.clone(), request, steps);
-        self.phase = Phase::Committing(Box::new(commit));
+        self.phase = AtomicPhase::Committing(Box::new(commit));
     }
 
-    fn handle_optimistic(
+    fn on_single_group_result(
         &mut self,
         outcome: CallResult,
         steps: &mut Steps<'_>,
@@ -144,11 +150,11 @@ impl AtomicJob {
             }
             Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_later_command,
             Ok(_) => return Some(Err(BAD_REPLY)),
-            // The group has not adopted the cluster version yet. Fall back to a commit, which waits until it has.
+            // The group has not adopted the cluster version yet. Fall back to two-phase commit, which waits until it has.
             Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
-        // Only a write can be overtaken here, because no write is ever in flight together with a read of undeclared slots.
+        // Later pipelined commands can overtake only a write: no write is in flight alongside a read of undeclared slots.
         let is_in_order = self.work.is_read()
             || self.plan.is_exclusive
             || self.plan.route == Route::OneGroup(CallKind::Optimistic { blocks_pipeline: true });
@@ -167,7 +173,7 @@ impl AtomicJob {
                 self.shared.update_totals(|it| it.reads += 1);
                 // A blocking command inspects its attempt's outcome, so copy that short reply. Other replies may be too
                 // long to copy.
-                if self.work.has_trait(Traits::TRY) {
+                if self.work.has_flag(Traits::TRY) {
                     return Some(Ok(reply.with_bytes(<[u8]>::to_vec).into()));
                 }
                 self.reply = Some(ExecReply::Reply(reply));
@@ -191,22 +197,22 @@ impl AtomicJob {
     }
 }
 
-impl MultiStep for AtomicJob {
+impl MultiStepJob for AtomicJob {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let outcome = match &mut self.phase {
-            Phase::Optimistic => self.handle_optimistic(outcome, steps),
-            Phase::Reading(read) => {
+            AtomicPhase::Optimistic => self.on_single_group_result(outcome, steps),
+            AtomicPhase::Reading(read) => {
                 let result = read.advance(&self.work, step, outcome, steps);
                 result.and_then(|result| self.end_read(result, steps))
             }
-            Phase::SharedCommit
+            AtomicPhase::SharedCommit
                 if matches!(outcome, Err(Failure::Refused(Refusal::BatchFailed))) =>
             {
-                self.commit(Sharing::Never, steps);
+                self.commit(CommitSharing::Never, steps);
                 None
             }
-            Phase::SharedCommit => Some(outcome),
-            Phase::Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
+            AtomicPhase::SharedCommit => Some(outcome),
+            AtomicPhase::Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
         };
         match outcome {
             // A read has no effect, so its failure is never reported as an unknown outcome.
@@ -220,13 +226,13 @@ impl MultiStep for AtomicJob {
     }
 
     fn check_invariants(&self) {
-        if let Phase::Committing(commit) = &self.phase {
+        if let AtomicPhase::Committing(commit) = &self.phase {
             commit.check_invariants();
         }
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        if let Phase::Committing(commit) = &mut self.phase {
+        if let AtomicPhase::Committing(commit) = &mut self.phase {
             commit.handle_outages(steps);
         }
     }
@@ -236,13 +242,13 @@ impl MultiStep for AtomicJob {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        if self.work.has_trait(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
+        if self.work.has_flag(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
             return None;
         }
-        if self.plan.reports_reads {
+        if self.plan.reports_read_keys {
             self.extract_read_keys(state);
         }
-        if self.was_misrouted && self.work.has_trait(Traits::ANY_KEYS) {
+        if self.was_misrouted && self.work.has_flag(Traits::ANY_KEYS) {
             state.batch.mark_multi_group();
         }
         self.reply

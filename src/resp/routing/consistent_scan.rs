@@ -21,9 +21,9 @@ use super::atomic::AtomicJob;
 use super::commit::Coordination;
 use super::lock_aware_scan::LockAwareScan;
 use super::read_ahead::{ReadAhead, ReadAheadWindow};
-use super::state::MultiStep;
+use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
-use crate::plan::{ExecReply, Plan, Step, Steps, Work};
+use crate::plan::{ExecReply, OwnedCommand, Plan, Step, Steps};
 use crate::protocol::{BAD_REPLY, CallResult, Failure, StepResult};
 
 /// The largest scan reply, in bytes, to retry atomically. A retry passes through the logs and blocks all clients.
@@ -33,54 +33,54 @@ const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
 pub(super) struct ConsistentScan<J> {
     coordination: Rc<Coordination>,
     scan: LockAwareScan<J>,
-    /// The command as atomic work, for a retry. `None` once the retry has begun, or if a group is too old for one.
-    fallback: Option<(Plan, Work)>,
-    phase: Phase,
+    /// The plan for retrying the scan as a transaction; `None` once that has begun, or if a group's version is too old.
+    fallback: Option<(Plan, OwnedCommand)>,
+    phase: ScanPhase,
     /// The sum of the slots' version stamps before the scan. If it is unchanged afterwards, no key was added or removed.
     stamp_sum: Option<u64>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Phase {
-    StampingBefore(ReadAhead<VersionStampSum>),
+enum ScanPhase {
+    VersionsBeforeScan(ReadAhead<VersionStampSum>),
     Scanning,
-    StampingAfter(ReadAhead<VersionStampSum>),
+    VersionsAfterScan(ReadAhead<VersionStampSum>),
     Retrying(Box<AtomicJob>),
     /// One of the scan's reads has failed, so the outcomes of the remaining reads are ignored.
     Failed,
 }
 
-impl<J: MultiStep> ConsistentScan<J> {
-    /// Starts a validated scan. `repeat`: the command as atomic work. `is_one_step`: skip the first version stamps,
-    /// because the scan takes a single step unless a slot is locked. If it takes more, the stamps differ and the
-    /// command is retried.
+impl<J: MultiStepJob> ConsistentScan<J> {
+    /// Starts a scan that compares the slots' versions before and after. `repeat`: the transaction to run if they
+    /// differ. `is_one_step`: skip the first versions, as one request suffices unless a slot is locked. If the scan
+    /// takes more, `repeat` runs.
     pub(super) fn begin(
         coordination: Rc<Coordination>,
         scan: LockAwareScan<J>,
-        repeat: (Plan, Work),
+        repeat: (Plan, OwnedCommand),
         is_one_step: bool,
         steps: &mut Steps<'_>,
     ) -> Self {
         let phase = if is_one_step {
             scan.send(steps);
-            Phase::Scanning
+            ScanPhase::Scanning
         } else {
-            Phase::StampingBefore(VersionStampSum::begin(steps))
+            ScanPhase::VersionsBeforeScan(VersionStampSum::begin(steps))
         };
         Self { coordination, scan, fallback: Some(repeat), phase, stamp_sum: None, bytes: 0 }
     }
 
     /// Starts the next phase once the version stamps of all slots are read. `sum` is as in [`VersionStampSum`].
-    fn end_stamping(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
+    fn on_versions_read(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
         self.fallback.take_if(|_| sum.is_none());
-        if matches!(self.phase, Phase::StampingBefore(_)) {
-            (self.stamp_sum, self.phase) = (sum, Phase::Scanning);
+        if matches!(self.phase, ScanPhase::VersionsBeforeScan(_)) {
+            (self.stamp_sum, self.phase) = (sum, ScanPhase::Scanning);
             self.scan.send(steps);
         } else if let Some((plan, work)) = self.fallback.take().filter(|_| sum != self.stamp_sum) {
             let atomic =
                 AtomicJob::begin(self.coordination.clone(), plan, ReplyShape::Raw, work, steps);
-            self.phase = Phase::Retrying(Box::new(atomic));
+            self.phase = ScanPhase::Retrying(Box::new(atomic));
         }
     }
 
@@ -96,47 +96,47 @@ impl<J: MultiStep> ConsistentScan<J> {
         // A scan of a single step is atomic anyway.
         let is_final = is_first || self.bytes > ATOMIC_RETRY_BYTES_MAX || self.fallback.is_none();
         if is_phase_done(steps) && !is_final {
-            self.phase = Phase::StampingAfter(VersionStampSum::begin(steps));
+            self.phase = ScanPhase::VersionsAfterScan(VersionStampSum::begin(steps));
         }
         Ok(())
     }
 }
 
-impl<J: MultiStep> MultiStep for ConsistentScan<J> {
+impl<J: MultiStepJob> MultiStepJob for ConsistentScan<J> {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let result = match &mut self.phase {
-            Phase::StampingBefore(stamps) | Phase::StampingAfter(stamps) => {
+            ScanPhase::VersionsBeforeScan(stamps) | ScanPhase::VersionsAfterScan(stamps) => {
                 let (result, sum) = (stamps.take(step, outcome, steps), stamps.job.0);
                 if result.is_ok() && is_phase_done(steps) {
-                    self.end_stamping(sum, steps);
+                    self.on_versions_read(sum, steps);
                 }
                 result
             }
-            Phase::Scanning => self.handle_scan_step(step, outcome, steps),
-            Phase::Retrying(atomic) => return atomic.take(step, outcome, steps),
-            Phase::Failed => Ok(()),
+            ScanPhase::Scanning => self.handle_scan_step(step, outcome, steps),
+            ScanPhase::Retrying(atomic) => return atomic.take(step, outcome, steps),
+            ScanPhase::Failed => Ok(()),
         };
-        result.inspect_err(|_| self.phase = Phase::Failed)
+        result.inspect_err(|_| self.phase = ScanPhase::Failed)
     }
 
     fn check_invariants(&self) {
-        if let Phase::Retrying(atomic) = &self.phase {
+        if let ScanPhase::Retrying(atomic) = &self.phase {
             atomic.check_invariants();
         }
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        if let Phase::Retrying(atomic) = &mut self.phase {
+        if let ScanPhase::Retrying(atomic) = &mut self.phase {
             atomic.review_outages(steps);
         }
     }
 
     fn has_reply(&self) -> bool {
-        matches!(&self.phase, Phase::Retrying(atomic) if atomic.has_reply())
+        matches!(&self.phase, ScanPhase::Retrying(atomic) if atomic.has_reply())
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        let Phase::Retrying(atomic) = &mut self.phase else { return self.scan.finish(state) };
+        let ScanPhase::Retrying(atomic) = &mut self.phase else { return self.scan.finish(state) };
         match atomic.finish(state) {
             Some(ExecReply::Error(failure)) if !failure.is_outage() => self.scan.finish(state),
             reply => reply,
@@ -160,13 +160,13 @@ impl VersionStampSum {
     }
 }
 
-impl MultiStep for VersionStampSum {
+impl MultiStepJob for VersionStampSum {
     fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if outcome.as_ref().is_err_and(Failure::is_unknown_call) {
             self.0 = None;
             return Ok(());
         }
-        let (stamp, next) = decode_stamp(&outcome?).ok_or(BAD_REPLY)?;
+        let (stamp, next) = decode_version_stamp(&outcome?).ok_or(BAD_REPLY)?;
         self.0 = self.0.map(|sum| sum.wrapping_add(stamp));
         if let Some(next) = next {
             request_version_stamp(next, steps);
@@ -182,7 +182,7 @@ fn request_version_stamp(slot: Slot, steps: &mut Steps<'_>) {
 }
 
 /// Decodes the response to [`request_version_stamp`]: the version stamp, and the next slot to read.
-fn decode_stamp(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
+fn decode_version_stamp(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
     let Answer::Stamped(stamp, reply) = Answer::read(answer)? else { return None };
     let mut reader = Reader::new(reply);
     let [Ok(Token::Array(3)), Ok(Token::Integer(next))] = [(); 2].map(|()| reader.token()) else {

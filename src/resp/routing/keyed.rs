@@ -10,7 +10,7 @@ use super::state::Router;
 use super::waiting::BlockingCommand;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call, write_call_prefix};
-use crate::plan::{CallKind, Plan, Route, Summary, Traits, WaitSite, Work};
+use crate::plan::{BlockingLocation, CallKind, CommandSummary, OwnedCommand, Plan, Route, Traits};
 use crate::protocol::{Args, KeyError, Verdict, keys};
 
 /// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
@@ -25,7 +25,7 @@ struct RoutingKey<'a> {
 
 impl Router {
     /// Plans a command on keys, and begins it unless it must wait or is redirected. It may be a subcommand.
-    pub(crate) fn run_keyed(
+    pub(crate) fn run_key_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -41,7 +41,9 @@ impl Router {
                 traits |= Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
                 (args.at(0), Slot::of_key(args.at(0)))
             }
-            Err(KeyError::CrossSlot) => return self.run_buffered(cx, state, called, args, None),
+            Err(KeyError::CrossSlot) => {
+                return self.run_copied_command(cx, state, called, args, None);
+            }
             Err(error) => return cx.reject(state, called, &error.text()),
         };
         let (mut size, mut is_untouched) = (args.size(), false);
@@ -51,23 +53,24 @@ impl Router {
             traits |= Traits::DIRECT.only_if(is_untouched)
                 | Traits::UNLOGGED.only_if(is_untouched || !may_log_read(cx, state, args));
         }
-        let plan = match self.admit(cx, state, called, Summary { slots: &[slot], traits, size }) {
-            Ok(plan) => plan,
-            Err(status) => return status,
-        };
+        let plan =
+            match self.admit(cx, state, called, CommandSummary { slots: &[slot], traits, size }) {
+                Ok(plan) => plan,
+                Err(status) => return status,
+            };
         let scope = state.mode().scope_of(called, state.modes.database);
         match plan.route {
             Route::OneGroup(CallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
             Route::OneGroup(CallKind::Plain) => {
-                send_keyed(cx, state, called, args, plan, scope, RoutingKey { key, slot })
+                send_key_command(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
             Route::LockedBatch => {
                 write_call_prefix(scope, called, &mut cx.calls.buffer);
                 add_to_locked_batch(cx, state, called, args, plan, traits, RoutingKey { key, slot })
             }
-            _ => self.run_buffered(cx, state, called, args, Some(plan)),
+            _ => self.run_copied_command(cx, state, called, args, Some(plan)),
         }
     }
 
@@ -85,16 +88,22 @@ impl Router {
         };
         let traits = Traits::from_command(subcommand, args) | Traits::DIRECT | Traits::UNLOGGED;
         let scope = Scope::of(state.modes.database);
-        match self.admit(cx, state, command, Summary { slots: &[slot], traits, size: args.size() })
-        {
-            Ok(plan) => send_keyed(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
+        match self.admit(
+            cx,
+            state,
+            command,
+            CommandSummary { slots: &[slot], traits, size: args.size() },
+        ) {
+            Ok(plan) => {
+                send_key_command(cx, state, command, args, plan, scope, RoutingKey { key, slot })
+            }
             Err(status) => status,
         }
     }
 
     /// Starts a command that must be copied into its own buffer. `admitted`: its plan, if it was planned already.
     #[inline(never)]
-    fn run_buffered(
+    fn run_copied_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -102,18 +111,18 @@ impl Router {
         args: Args<'_>,
         admitted: Option<Plan>,
     ) -> Verdict {
-        let slots: Vec<_> = keys::find(command, args).map(Slot::of_key).collect();
+        let slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
         let traits = Traits::from_command(command, args)
             | Traits::from_slots(command, args, &slots)
             | Traits::RESUMED.only_if(state.prefetch.is_some());
         let mut head = Vec::new();
         write_call_prefix(Scope::of(state.modes.database), command, &mut head);
-        let work = Work::from_call(build_call(head, args.skip(1)), slots, traits);
+        let work = OwnedCommand::from_call(build_call(head, args.skip(1)), slots, traits);
         match admitted.map_or_else(|| self.admit(cx, state, command, work.summary()), Ok) {
-            Ok(Plan { route: Route::Wait(WaitSite::Gateway), .. }) => {
+            Ok(Plan { route: Route::Blocking(BlockingLocation::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::parse(state, command, args))
             }
-            Ok(plan) => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
+            Ok(plan) => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
             Err(status) => status,
         }
     }
@@ -122,7 +131,7 @@ impl Router {
 /// Puts a command in flight as a plain call, or as the native operation that does the same.
 #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
 #[inline(always)]
-fn send_keyed(
+fn send_key_command(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
@@ -132,12 +141,12 @@ fn send_keyed(
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
     match cx.submit_keyed(command, plan.access, scope, key, slot, args) {
-        Ok((ticket, shape)) => cx.begin_plain_call(state, command, plan, shape, Ok(ticket)),
+        Ok((ticket, shape)) => cx.mark_call_in_flight(state, command, plan, shape, Ok(ticket)),
         Err(error) => cx.reject(state, command, &error),
     }
 }
 
-/// Puts a read in flight that does not count as a use of its keys.
+/// Sends a read for a `CLIENT NO-TOUCH` client, which does not count as an access to its keys.
 #[cold]
 fn send_no_touch_read(
     cx: &mut Context,
@@ -150,13 +159,13 @@ fn send_no_touch_read(
 ) -> Verdict {
     let mut head = Vec::new();
     write_call_prefix(scope, command, &mut head);
-    // An exclusive call is sent in chunks and runs through the log, which does not support the `NO-TOUCH` prefix.
+    // A request that must run alone is sent in chunks through the Raft log, which does not support `NO-TOUCH`.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
-    let ticket = cx.submit_buffer(slot, args.skip(1), plan.access.mode);
-    cx.begin_plain_call(state, command, plan, ReplyShape::Raw, ticket)
+    let ticket = cx.submit_buffered_call(slot, args.skip(1), plan.access.mode);
+    cx.mark_call_in_flight(state, command, plan, ReplyShape::Raw, ticket)
 }
 
-/// Adds a keyed command to its connection's locked batch. The call's head is in `calls.buffer`.
+/// Queues a command in its connection's key-locking pipeline. Its encoded prefix must be in `calls.buffer`.
 #[inline(never)]
 fn add_to_locked_batch(
     cx: &Context,
@@ -168,7 +177,7 @@ fn add_to_locked_batch(
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
     let has_one_key =
-        keys::find(command, args).nth(1).is_none() && !command.has(Flags::KEY_PATTERNS);
+        keys::command_keys(command, args).nth(1).is_none() && !command.has(Flags::KEY_PATTERNS);
     let pending = state.begin_call(command, plan.access, ReplyShape::Raw, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
@@ -177,11 +186,11 @@ fn add_to_locked_batch(
     })
 }
 
-/// Whether the connection's state and the command's size let a read travel in the log.
+/// Whether the connection's state and the command's size let a read go through the Raft log with pipelined writes.
 #[inline]
 fn may_log_read(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
-    // A long command could not be retried if the log rejected it.
-    !args.is_long()
+    // A read too long for the input buffer could not be retried if the group refused its log entry.
+    !args.is_long_command()
         && !state.batch.logged_reads.has_large_replies
         // A caching client's own earlier write would invalidate what it has just read.
         && state.tracking.is_none()

@@ -9,27 +9,27 @@ use super::atomic::AtomicJob;
 use super::consistent_scan::ConsistentScan;
 use super::legacy_flush::LegacyFlush;
 use super::lock_aware_scan::LockAwareScan;
-use super::state::{MultiStep, Router};
+use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call};
-use crate::plan::{ReadValidation, Route, Steps, Traits, Work};
+use crate::plan::{OwnedCommand, ReadValidation, Route, Steps, Traits};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
     /// Starts the current keyspace command. `job` iterates over the slot ranges, and `start` submits its first steps.
-    pub(crate) fn begin_keyspace(
+    pub(crate) fn begin_keyspace_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         args: Args<'_>,
-        job: impl MultiStep + 'static,
+        job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let (command, database) = (state.command(), state.modes.database);
         let traits = Traits::from_command(command, args) | Traits::KEYLESS;
-        // All keyspace commands use slot 0 as their primary slot, so none of them locks another's primary.
+        // Slot 0 decides the commits of all whole-keyspace commands, so none of them locks another's deciding slot.
         let call = build_call(keyspace_prefix(database), args);
-        let mut work = Work::from_call(call, vec![Slot::default()], traits);
+        let mut work = OwnedCommand::from_call(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => plan,
             Err(status) => return status,
@@ -62,12 +62,12 @@ impl Router {
                 let flush = LegacyFlush::new(atomic, job, later.requests);
                 self.send_requests(cx, state, command, access, flush, steps.requests)
             }
-            _ => self.begin_work(cx, state, command, ReplyShape::Raw, plan, work),
+            _ => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
         }
     }
 }
 
-/// The prefix of the call for a command on the whole keyspace.
+/// Returns the request prefix that makes a command apply to the whole keyspace of `database`.
 pub(crate) fn keyspace_prefix(database: u8) -> Vec<u8> {
     Scope::of(database).around(&call_of(["KEYSPACE"]))
 }

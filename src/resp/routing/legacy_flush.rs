@@ -1,7 +1,7 @@
 //! At cluster version 4, a flush is first tried atomically. If it is too large (`commit/size_probes.rs`), it goes slot by slot.
 
 use super::atomic::AtomicJob;
-use super::state::MultiStep;
+use super::state::MultiStepJob;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{CallResult, Failure, Refusal, StepResult};
@@ -11,7 +11,7 @@ pub(super) struct LegacyFlush<J> {
     /// The atomic flush; `None` once it was refused and has released its locks.
     atomic_job: Option<AtomicJob>,
     per_slot_job: J,
-    /// The first steps of the flush that goes slot by slot.
+    /// The first requests of the slot-by-slot flush, sent only if the atomic flush is too large.
     first_steps: Vec<Request>,
 }
 
@@ -22,7 +22,7 @@ impl<J> LegacyFlush<J> {
     }
 }
 
-impl<J: MultiStep> MultiStep for LegacyFlush<J> {
+impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(atomic) = &mut self.atomic_job else {
             return self.per_slot_job.take(step, outcome, steps);

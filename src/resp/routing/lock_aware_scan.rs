@@ -8,28 +8,28 @@ use std::collections::BTreeMap;
 use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer, Step as Kind};
 
-use super::state::MultiStep;
+use super::state::MultiStepJob;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
 use crate::protocol::{CallResult, Failure, Rope, StepResult};
 
-/// Wraps a command that only reads, so that each read waits for earlier locked batches.
+/// Wraps a keyspace scan, so that each of its reads waits for the key locks of earlier pipelines.
 #[derive(Debug)]
 pub(super) struct LockAwareScan<J> {
     job: J,
-    /// The original, unwrapped call of each step in flight.
+    /// Each read in flight, without the prefix that makes it wait for locks, kept for resending.
     in_flight: BTreeMap<Step, Rope>,
 }
 
 impl<J> LockAwareScan<J> {
-    /// Wraps `job` and the first step that it has just requested.
+    /// Wraps the scan `job`, and makes the first read that it has just queued wait for pipelines' key locks.
     pub(super) fn from_started_job(job: J, steps: &mut Steps<'_>) -> Self {
         let mut scan = Self { job, in_flight: BTreeMap::new() };
         scan.add_lock_waits(steps);
         scan
     }
 
-    /// Wraps `job`. Its first step, which `start` requests, is held until [`Self::send`].
+    /// Wraps the scan `job`. Its first request, which `start` builds, is not sent until [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, start: impl FnOnce(&mut Steps<'_>)) -> Self {
         start(&mut steps);
         Self { job, in_flight: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
@@ -49,7 +49,7 @@ impl<J> LockAwareScan<J> {
     }
 }
 
-impl<J: MultiStep> MultiStep for LockAwareScan<J> {
+impl<J: MultiStepJob> MultiStepJob for LockAwareScan<J> {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
             && let Some(call) = self.in_flight.get(&step)

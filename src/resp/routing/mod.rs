@@ -35,7 +35,7 @@ mod waiting;
 
 pub(crate) use keyspace::keyspace_prefix;
 pub(crate) use read_ahead::{NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
-pub(crate) use registry::{READ_COMMAND, WRITE_COMMAND};
+pub(crate) use registry::{REGISTRY_READ, REGISTRY_WRITE};
 pub(crate) use scripts::ScriptCall;
-pub(crate) use state::{MultiStep, Router};
+pub(crate) use state::{MultiStepJob, Router};
 pub(crate) use waiting::{BlockingCommand, end_cross_group_wait, handle_watcher_outcome};

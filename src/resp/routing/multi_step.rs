@@ -9,7 +9,7 @@
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
-use super::state::{MultiStep, Router, RunningJob};
+use super::state::{MultiStepJob, Router, RunningJob};
 use crate::connection::{Connection, Pending, PopReply, ReplyShape};
 use crate::context::Context;
 use crate::plan::{Access, AccessMode, Request, Step, Steps};
@@ -23,7 +23,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         mode: AccessMode,
-        job: impl MultiStep + 'static,
+        job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let mut steps = cx.new_steps(state.mode(), state.modes.database);
@@ -38,7 +38,7 @@ impl Router {
         state: &mut Connection,
         command: &'static Command,
         access: impl Into<Access>,
-        job: impl MultiStep + 'static,
+        job: impl MultiStepJob + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
         let pending = state.begin_call(command, access.into(), ReplyShape::Ok, cx.now);
@@ -64,14 +64,14 @@ impl Router {
         Verdict::InFlight
     }
 
-    /// Begins a multi-step job that no client waits for.
-    pub(super) fn send_unawaited(
+    /// Starts a background job by sending its first requests. No client waits for its result.
+    pub(super) fn start_background_job(
         &mut self,
         cx: &mut Context,
-        job: impl MultiStep + 'static,
+        job: impl MultiStepJob + 'static,
         requests: Vec<Request>,
     ) {
-        let (number, pending) = (self.next_job_id, cx.clientless_call(AccessMode::Write.into()));
+        let (number, pending) = (self.next_job_id, cx.background_pending(AccessMode::Write.into()));
         self.next_job_id += 1;
         let mut in_flight = RunningJob::new(job, pending);
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
@@ -99,7 +99,7 @@ impl Router {
         steps.has_later_command =
             burst.is_some_and(|burst| burst.len() > in_flight.in_flight_at_start);
         steps.in_flight = in_flight.pending_steps;
-        in_flight.handle(step, outcome, &mut steps);
+        in_flight.handle_step(step, outcome, &mut steps);
         let events = std::mem::take(&mut steps.script_events);
         let (is_exclusive, requests) = (steps.is_exclusive, steps.requests);
         cx.script_events.extend(events);
@@ -124,7 +124,7 @@ impl Router {
         let mut multi_steps = std::mem::take(&mut self.running_jobs);
         for (&number, in_flight) in &mut multi_steps {
             let (mut steps, pending) =
-                (cx.new_steps(in_flight.redis_mode, in_flight.database), in_flight.pending);
+                (cx.new_steps(in_flight.redis_mode, in_flight.database), in_flight.client_command);
             steps.in_flight = in_flight.pending_steps;
             in_flight.job.review_outages(&mut steps);
             let requests = steps.requests;
@@ -133,13 +133,13 @@ impl Router {
         self.running_jobs = multi_steps;
     }
 
-    /// When the next delayed step is due, or the next timeout of the sequencer or the merger.
+    /// Returns the earliest of the next delayed request, pipeline lock timeout and commit batching timeout.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let next_step = self.delayed_steps.keys().next().copied();
         [next_step, self.sequencer.deadline(), self.merger.deadline()].into_iter().flatten().min()
     }
 
-    pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
+    pub(crate) fn send_delayed_steps(&mut self, cx: &mut Context) {
         while let Some(due) = self.delayed_steps.first_entry().filter(|it| *it.key() <= cx.now) {
             for (number, request, pending) in due.remove() {
                 let step = request.step;
@@ -169,7 +169,7 @@ impl Router {
             } else if let Err(error) = submit_request(cx, number, request, pending) {
                 let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
                 steps.in_flight = in_flight.pending_steps + requests.len();
-                in_flight.handle(step, Err(error), &mut steps);
+                in_flight.handle_step(step, Err(error), &mut steps);
                 requests.extend(steps.requests);
                 continue;
             }
@@ -178,7 +178,7 @@ impl Router {
     }
 }
 
-/// Makes a caching client's invalidation barrier wait for the steps that its command runs after replying.
+/// Makes a caching client's wait for its own invalidations cover the requests that its command sends after replying.
 fn track_remaining_steps(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
     let state = cx.connections.get_mut(pending.connection);
     let Some(writes) = state.and_then(Connection::own_writes) else { return };
@@ -204,7 +204,7 @@ fn submit_request(
         cx.attach_script_source(ticket, &source);
     }
     let access = if is_read { AccessMode::Read } else { AccessMode::Write }.on_slot(step.slot);
-    let shape = ReplyShape::Step { job_id, step };
+    let shape = ReplyShape::JobStep { job_id, step };
     cx.put_in_flight(ticket, Pending { shape, access, ..pending });
     Ok(())
 }

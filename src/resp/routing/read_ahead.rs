@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::state::MultiStep;
+use super::state::MultiStepJob;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{CallResult, StepResult};
 
-/// The [`Step::tag`] of a read that must not be repeated ahead for other slots. All other reads must use the same call.
+/// The [`Step::tag`] of a read that must not be prefetched for later slots. A scan's other reads must be identical.
 pub(crate) const NO_PREFETCH_TAG: u32 = u32::MAX;
 
 /// The maximum number of slot ranges that are read ahead.
@@ -32,7 +32,7 @@ pub(crate) enum ReadAheadWindow {
 pub(crate) struct ReadAhead<J> {
     pub(super) job: J,
     window: ReadAheadWindow,
-    /// The reads that `job` has not asked for yet, with their outcomes once those have come.
+    /// The slot ranges read ahead of `job`, by first slot, each with its result once that has arrived.
     prefetched: BTreeMap<Slot, Option<CallResult>>,
     /// The slot that `job` has asked for last.
     requested_slot: Slot,
@@ -80,7 +80,7 @@ impl<J> ReadAhead<J> {
     }
 }
 
-impl<J: MultiStep> MultiStep for ReadAhead<J> {
+impl<J: MultiStepJob> MultiStepJob for ReadAhead<J> {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(kept) =
             self.prefetched.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG)

@@ -4,14 +4,14 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_client::Reply;
 
-use super::state::{MultiStep, Router};
+use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{AccessMode, ExecReply, Step, Steps};
 use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, StepResult, Verdict};
 
-pub(crate) const READ_COMMAND: &[u8] = b"REGISTRY_RO";
-pub(crate) const WRITE_COMMAND: &[u8] = b"REGISTRY";
+pub(crate) const REGISTRY_READ: &[u8] = b"REGISTRY_RO";
+pub(crate) const REGISTRY_WRITE: &[u8] = b"REGISTRY";
 
 #[derive(Debug)]
 pub(crate) struct RegistryCall {
@@ -32,7 +32,8 @@ impl Router {
         self.call_registry(cx, state, words, true)
     }
 
-    /// Asks the registry for a string. Returns `EarlyExit::Wait` first, and the reply when the command is executed again.
+    /// Asks the cluster's script registry for a string. Returns `EarlyExit::Wait` first, and the reply when the command
+    /// is executed again.
     pub(crate) fn fetch_from_registry(
         &mut self,
         cx: &mut Context,
@@ -59,12 +60,12 @@ impl Router {
         let job = RegistryCall { answers_client, outcome: None };
         self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
             let step = Step { slot: Slot::default(), tag: 0 };
-            steps.send(step, call_of(words), words[0] == READ_COMMAND);
+            steps.send(step, call_of(words), words[0] == REGISTRY_READ);
         })
     }
 }
 
-impl MultiStep for RegistryCall {
+impl MultiStepJob for RegistryCall {
     fn take(&mut self, _: Step, outcome: CallResult, _: &mut Steps<'_>) -> StepResult {
         let is_too_old = outcome.as_ref().is_err_and(Failure::is_unknown_call);
         self.outcome = Some(if is_too_old { Err(Refusal::NoRegistry.into()) } else { outcome });

@@ -8,19 +8,20 @@ use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
 use super::commit::CommitDriver;
-use super::state::{MultiStep, Router, UnfinishedTxn};
+use super::state::{MultiStepJob, Router, UnfinishedTxn};
 use crate::context::Context;
 use crate::node::RedisMode;
 use crate::plan::{Step, Steps};
 use crate::protocol::{CallResult, StepResult};
 
-/// How long after a transaction's lease a follower resolves it, in case the leader's node has not.
+/// The delay after an abandoned transaction's lease expires until a follower finishes it, if the leader's node has not.
 const FOLLOWER_RESOLVE_DELAY: Micros = Micros::from_secs(1);
 
 /// The pauses between attempts to finish a transaction. An attempt itself waits out a short outage.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(2_000, 4_000);
 
-/// How long an unseen transaction is remembered. A replica reports nothing during a long call, so it may still exist.
+/// How long an unfinished transaction is remembered after a replica last reported it. It may still exist, because a
+/// replica reports nothing while it runs a long command.
 const SEEN_TXN_TTL: Micros = Micros::from_secs(30);
 
 #[derive(Debug)]
@@ -48,19 +49,19 @@ impl Router {
                 let shared = self.coordination.clone();
                 let job = AbandonedTxnJob(CommitDriver::from_abandoned(shared, left, &mut steps));
                 let requests = steps.requests;
-                self.send_unawaited(cx, job, requests);
+                self.start_background_job(cx, job, requests);
             }
         }
         self.unfinished_txns.retain(|_, entry| cx.now.since(entry.last_seen) < SEEN_TXN_TTL);
         let held: SlotSet =
             seen.iter().filter_map(|(left, leads)| left.held.filter(|_| *leads)).collect();
         self.coordination.update_totals(|it| {
-            (it.prepared_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000);
+            (it.prepared_slots, it.oldest_prepare_ms) = (held.len().into(), oldest.0 / 1_000);
         });
     }
 }
 
-impl MultiStep for AbandonedTxnJob {
+impl MultiStepJob for AbandonedTxnJob {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         self.0.handle_outcome(step.slot, outcome, steps);
         Ok(())

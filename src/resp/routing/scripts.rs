@@ -23,7 +23,8 @@ use super::state::{Router, RunningJob};
 use crate::connection::{Connection, Pending, ReplyShape};
 use crate::context::{Context, build_call};
 use crate::plan::{
-    AccessMode, CallKind, Plan, Route, ScriptSource, Step, Summary, Traits, Work, is_one_slot,
+    AccessMode, CallKind, CommandSummary, OwnedCommand, Plan, Route, ScriptSource, Step, Traits,
+    is_one_slot,
 };
 use crate::protocol::{Args, Verdict};
 
@@ -47,23 +48,23 @@ impl Router {
     ) -> Verdict {
         let size = cx.calls.buffer.len() + args.size() + source.as_ref().map_or(0, |it| it.bytes());
         let traits = traits | Traits::INDIVISIBLE | Traits::from_size(slots.len(), size);
-        let plan = match self.admit(cx, state, command, Summary { slots, traits, size }) {
+        let plan = match self.admit(cx, state, command, CommandSummary { slots, traits, size }) {
             Ok(plan) => plan,
             Err(status) => return status,
         };
-        let is_short = !plan.is_exclusive && !args.is_long();
+        let is_short = !plan.is_exclusive && !args.is_long_command();
         match plan.route {
             Route::OneGroup(CallKind::Plain) if is_short => {
                 if let Some(source) = &source {
                     cx.calls.buffer.splice(..0, source.hash_prefix().iter().copied());
                 }
-                let ticket = cx.submit_buffer(slots[0], args, plan.access.mode);
+                let ticket = cx.submit_buffered_call(slots[0], args, plan.access.mode);
                 if let (Ok(ticket), Some(source)) = (&ticket, &source) {
                     cx.attach_script_source(*ticket, source);
                 }
-                cx.begin_plain_call(state, command, plan, ReplyShape::Raw, ticket)
+                cx.mark_call_in_flight(state, command, plan, ReplyShape::Raw, ticket)
             }
-            // Caching clients and commands that prefetch need a multi-step command, so they cannot use this fast path.
+            // This fast path excludes `CLIENT TRACKING` clients and commands that first fetched data: both need a full job.
             Route::OneGroup(CallKind::Optimistic { .. })
                 if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
             {
@@ -71,8 +72,9 @@ impl Router {
             }
             _ => {
                 let call = build_call(cx.calls.buffer.clone(), args);
-                let work = Work::from_call(call, slots.to_vec(), traits).with_source(source);
-                self.begin_work(cx, state, command, ReplyShape::Raw, plan, work)
+                let work = OwnedCommand::from_call(call, slots.to_vec(), traits)
+                    .with_script_source(source);
+                self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work)
             }
         }
     }
@@ -85,14 +87,15 @@ impl Router {
         plan: Plan,
         slots: &[Slot],
     ) -> Verdict {
-        let (tag, slot, mode) = (self.local_scripts.reserve(), slots[0], plan.access.mode);
-        let entry = &mut self.local_scripts.entries[tag as usize];
+        let (tag, slot, mode) =
+            (self.single_group_scripts.allocate_entry(), slots[0], plan.access.mode);
+        let entry = &mut self.single_group_scripts.entries[tag as usize];
         entry.slots.clear();
         entry.slots.extend_from_slice(slots);
         let call = &mut entry.call;
         call.clear();
         call.extend_from_slice(source.as_ref().map_or(&[], |it| it.hash_prefix()));
-        call.extend_from_slice(&self.local_scripts.call_prefix);
+        call.extend_from_slice(&self.single_group_scripts.call_prefix);
         let is_across = !is_one_slot(&entry.slots);
         Scope { is_across, ..Scope::default() }.write(call);
         let call_offset = call.len();
@@ -109,7 +112,7 @@ impl Router {
         let (job_id, step) = (self.next_job_id, Step { slot, tag });
         self.next_job_id += 1;
         let pending =
-            state.begin_call(command, plan.access, ReplyShape::Step { job_id, step }, cx.now);
+            state.begin_call(command, plan.access, ReplyShape::JobStep { job_id, step }, cx.now);
         cx.put_in_flight(ticket, Pending { access: mode.on_slot(slot), ..pending });
         entry.sent_script = Some(SentScript {
             job_id,
@@ -123,34 +126,34 @@ impl Router {
         Verdict::InFlight
     }
 
-    /// If one group has run a script by itself, rewrites the outcome into that of a plain call.
+    /// If a script committed within one group, unwraps its reply so that it is handled like an ordinary command's.
     #[inline]
     pub(crate) fn maybe_end_script(&mut self, pending: &mut Pending, outcome: &mut Outcome<'_>) {
-        if let ReplyShape::Step { job_id, step } = pending.shape
+        if let ReplyShape::JobStep { job_id, step } = pending.shape
             && let Some(ScriptEntry { sent_script: Some(SentScript { plan, .. }), .. }) =
-                self.local_scripts.find(job_id, step)
+                self.single_group_scripts.find(job_id, step)
             && let Outcome::Applied(applied) = outcome
             && let Some(Answer::Committed(_, reply)) = Answer::read(applied.value)
         {
             applied.value = reply;
             (pending.shape, pending.access) = (ReplyShape::Raw, plan.access);
-            self.local_scripts.release(step.tag);
+            self.single_group_scripts.free_entry(step.tag);
         }
     }
 
     /// Whether a command that started by `time` is still in flight, and may run a cross-group script now or later.
-    pub(crate) fn has_script_from(&self, cx: &Context, time: Time) -> bool {
+    pub(crate) fn has_script_started_by(&self, cx: &Context, time: Time) -> bool {
         let unanswered = self.running_jobs.values().filter(|it| !it.is_answered);
         // A script on the fast path is not in `running_jobs` yet, so look for its call too.
         let steps = cx.calls.pending.iter().flatten();
-        let steps = steps.filter(|it| matches!(it.shape, ReplyShape::Step { .. }));
-        unanswered.map(|it| &it.pending).chain(steps).any(|it| {
+        let steps = steps.filter(|it| matches!(it.shape, ReplyShape::JobStep { .. }));
+        unanswered.map(|it| &it.client_command).chain(steps).any(|it| {
             it.start <= time
                 && (it.command.runs_script() || matches!(it.command.id, Id::EXEC | Id::ONCE))
         })
     }
 
-    /// Turns a fast-path script into a multi-step command, after its single-group call did not commit.
+    /// Creates the job that continues a script across groups, after its attempt in a single group did not commit.
     pub(super) fn script_to_job(
         &mut self,
         number: u64,
@@ -158,14 +161,14 @@ impl Router {
         pending: Pending,
     ) -> Option<RunningJob> {
         let ScriptEntry { sent_script, mut call, slots } =
-            std::mem::take(self.local_scripts.find(number, step)?);
-        self.local_scripts.release(step.tag);
+            std::mem::take(self.single_group_scripts.find(number, step)?);
+        self.single_group_scripts.free_entry(step.tag);
         let SentScript {
             source, call_offset, plan, redis_mode, database, in_flight_at_start, ..
         } = sent_script?;
         call.drain(..call_offset);
         let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
-        let work = Work::from_call(call.into(), slots, traits).with_source(source);
+        let work = OwnedCommand::from_call(call.into(), slots, traits).with_script_source(source);
         let job = AtomicJob::from_sent_call(self.coordination.clone(), plan, ReplyShape::Raw, work);
         Some(RunningJob {
             redis_mode,

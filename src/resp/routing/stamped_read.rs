@@ -1,7 +1,7 @@
 //! `MGET`, `EXISTS` or `TOUCH` on keys of several groups, without locks and without the log.
 //!
-//! The first round reads the values with a stamp for each group's keys. The second reads the stamps again. If none has changed,
-//! all values were there together at a moment between the rounds.
+//! The first round reads the values with a version of each group's keys. The second reads the versions again. If none
+//! has changed, all values were there together at a moment between the rounds.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use sunstar_base::{Slot, SlotSet};
 use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::plan::{SplitCommand, Step, Steps, Traits, Work};
+use crate::plan::{OwnedCommand, SplitCommand, Step, Steps, Traits};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{BAD_REPLY, CallResult, Failure, Rope, SharedBytes};
 
@@ -25,16 +25,16 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 pub(super) struct StampedRead {
     /// The read split into per-group calls, which merges the replies of the first round.
     split_command: SplitCommand,
-    /// The call and version stamp of each part of the read, keyed by one of its slots.
-    calls_and_stamps: BTreeMap<Slot, (Rope, u64)>,
-    /// The calls of the current round that are not sent yet, each identified by one of its slots.
+    /// Each per-group request of the read, with the version of its keys from the first round, by one of its slots.
+    reads_and_versions: BTreeMap<Slot, (Rope, u64)>,
+    /// The per-group reads that are not sent yet in this round, each identified by one of its slots.
     unsent_slots: Vec<Slot>,
     in_flight_bytes: usize,
     reply_bytes: usize,
     is_second_round: bool,
-    has_changed: bool,
+    keys_changed: bool,
     /// The time span during which none of the keys found by the second round of reads expires.
-    expiry_free_span: ValidityWindow,
+    validity_window: ValidityWindow,
     /// Whether a group has reported that it does not own one of the read's slots.
     slot_has_moved: bool,
     error: Option<Failure>,
@@ -44,22 +44,25 @@ pub(super) struct StampedRead {
 /// The result of a lock-free cross-group read.
 pub(super) enum ReadOutcome {
     Replied(Result<Rope, Failure>),
-    /// The read must be retried as a commit.
+    /// The lock-free read must be retried as a cross-group transaction, which locks its keys.
     NeedsCommit,
 }
 
 impl StampedRead {
     /// Sends the first round of reads; `None` if one of its calls is too long for a frame.
-    pub(super) fn begin(work: &Work, steps: &mut Steps<'_>) -> Option<Self> {
+    pub(super) fn begin(work: &OwnedCommand, steps: &mut Steps<'_>) -> Option<Self> {
         let by_part =
-            Work::from_call(work.calls.clone(), partition_keys(work, steps), Traits::READS);
+            OwnedCommand::from_call(work.calls.clone(), partition_keys(work, steps), Traits::READS);
         let mut split_command = SplitCommand::new(&by_part)?;
-        let calls_and_stamps =
+        let reads_and_versions =
             split_command.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
-        let mut read = Self { split_command, calls_and_stamps, ..Self::default() };
-        // A longer call would be sent in chunks and run in the log, which returns no version stamp.
+        let mut read = Self { split_command, reads_and_versions, ..Self::default() };
+        // A read too long for a frame would be chunked and run through the Raft log, which returns no key version.
         let head = Kind::Stamp.head().len();
-        if read.calls_and_stamps.values().any(|(call, _)| head + call.len() > steps.call_bytes_max)
+        if read
+            .reads_and_versions
+            .values()
+            .any(|(call, _)| head + call.len() > steps.call_bytes_max)
         {
             return None;
         }
@@ -70,7 +73,7 @@ impl StampedRead {
     /// Handles the outcome of one part of the read. Returns `None` while further parts are in flight.
     pub(super) fn advance(
         &mut self,
-        work: &Work,
+        work: &OwnedCommand,
         step: Step,
         outcome: CallResult,
         steps: &mut Steps<'_>,
@@ -88,7 +91,7 @@ impl StampedRead {
         if let Some(failure) = self.error.take() {
             return Some(ReadOutcome::Replied(Err(failure)));
         }
-        if self.slot_has_moved || self.has_changed || self.has_expiry_skew() {
+        if self.slot_has_moved || self.keys_changed || self.has_expiry_skew() {
             let tries = self.tries + 1;
             let again =
                 (!self.slot_has_moved && tries < TRIES_MAX).then(|| Self::begin(work, steps));
@@ -107,12 +110,12 @@ impl StampedRead {
     /// Whether clock skew may make the read inconsistent: a key was found that had expired by the clock of a group that
     /// reported a key missing. The read does not wait for clocks that are far apart.
     const fn has_expiry_skew(&self) -> bool {
-        self.expiry_free_span.has_lapsed()
-            && self.expiry_free_span.locked_at - self.expiry_free_span.expiry <= SKEW_MAX_MS
+        self.validity_window.expired_before_lock()
+            && self.validity_window.locked_at - self.validity_window.expiry <= SKEW_MAX_MS
     }
 
     fn begin_round(&mut self, steps: &mut Steps<'_>) {
-        self.unsent_slots = self.calls_and_stamps.keys().rev().copied().collect();
+        self.unsent_slots = self.reads_and_versions.keys().rev().copied().collect();
         self.send_reads(steps);
     }
 
@@ -121,7 +124,7 @@ impl StampedRead {
         while self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
             && let Some(slot) = self.unsent_slots.pop()
         {
-            let (part, _) = &self.calls_and_stamps[&slot];
+            let (part, _) = &self.reads_and_versions[&slot];
             self.in_flight_bytes += part.len();
             let mut call = Rope::from(kind.head());
             call.append(part);
@@ -131,18 +134,19 @@ impl StampedRead {
 
     /// Records the outcome of one part of the read. In the first round, returns its values.
     fn record_outcome(&mut self, slot: Slot, outcome: CallResult) -> Option<SharedBytes> {
-        self.in_flight_bytes -= self.calls_and_stamps[&slot].0.len();
+        self.in_flight_bytes -= self.reads_and_versions[&slot].0.len();
         let fail = |error: Failure| {
             self.slot_has_moved |= error.is_unknown_call();
             self.error = self.error.take().or(Some(error).filter(|it| !it.is_unknown_call()));
         };
         let bytes = outcome.map_err(fail).ok()?;
-        let (_, known) = self.calls_and_stamps.get_mut(&slot).expect("it was sent");
+        let (_, known) = self.reads_and_versions.get_mut(&slot).expect("it was sent");
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
-                self.expiry_free_span =
-                    self.expiry_free_span.and(ValidityWindow::take(&mut rest).unwrap_or_default());
-                self.has_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
+                self.validity_window = self
+                    .validity_window
+                    .intersect(ValidityWindow::decode(&mut rest).unwrap_or_default());
+                self.keys_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {
                 *known = stamp;
@@ -155,8 +159,9 @@ impl StampedRead {
     }
 }
 
-/// Assigns each key of a read to a part, identified by one of its slots. The keys must be the last arguments.
-fn partition_keys(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
+/// Splits a read's keys into per-group requests, and returns for each key the slot that identifies its request. The
+/// keys must be the last arguments.
+fn partition_keys(work: &OwnedCommand, steps: &Steps<'_>) -> Vec<Slot> {
     let arguments = || work.calls.arguments(0..work.calls.len());
     let keys = arguments().skip(arguments().count().saturating_sub(work.slots.len()));
     let (mut newest, mut firsts) = (BTreeMap::new(), SlotSet::new());

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use sunstar_base::{Slot, Time};
 
 use super::commit::{CommitMerger, Coordination};
-use super::local_scripts::LocalScripts;
+use super::local_scripts::SingleGroupScripts;
 use super::locked::Sequencer;
 use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
@@ -21,9 +21,9 @@ use crate::protocol::{CallResult, Failure, StepResult};
 pub(crate) struct Router {
     /// The multi-step commands in flight, by ID.
     pub(super) running_jobs: BTreeMap<u64, RunningJob>,
-    pub(super) local_scripts: LocalScripts,
+    pub(super) single_group_scripts: SingleGroupScripts,
     pub(super) next_job_id: u64,
-    /// The steps that are sent after a pause, by due time, each with the number of its command.
+    /// The delayed requests to groups, by due time, each with the ID of its job.
     pub(super) delayed_steps: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
     /// The replies of blocking pops that ran as transactions, until `blocking` hands them to their clients.
     pub(crate) popped_replies: Vec<(PopReply, Pending)>,
@@ -48,7 +48,7 @@ impl Router {
     pub(crate) fn new(cx: &Context) -> Self {
         Self {
             running_jobs: BTreeMap::new(),
-            local_scripts: LocalScripts::default(),
+            single_group_scripts: SingleGroupScripts::default(),
             next_job_id: 0,
             delayed_steps: BTreeMap::new(),
             popped_replies: Vec::new(),
@@ -63,7 +63,9 @@ impl Router {
 
     /// Whether no command has calls left to send.
     pub(crate) fn is_idle(&self) -> bool {
-        self.running_jobs.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
+        self.running_jobs.is_empty()
+            && self.single_group_scripts.is_empty()
+            && self.sequencer.is_idle()
     }
 
     pub(crate) fn check_invariants(&self, cx: &Context) {
@@ -82,7 +84,7 @@ impl Router {
 }
 
 /// A command that takes several calls, its *steps*, and makes one reply of their outcomes.
-pub(crate) trait MultiStep: fmt::Debug {
+pub(crate) trait MultiStepJob: fmt::Debug {
     /// Handles the outcome of a step, and adds any further calls to `steps`. An error becomes the command's reply once
     /// its other steps have ended, and `finish` is then not called.
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult;
@@ -98,7 +100,7 @@ pub(crate) trait MultiStep: fmt::Debug {
 
     fn check_invariants(&self) {}
 
-    /// Whether the command can be finished and answered although steps are in flight.
+    /// Whether the client can be answered already, although some of the command's requests are still in flight.
     fn has_reply(&self) -> bool {
         false
     }
@@ -106,9 +108,9 @@ pub(crate) trait MultiStep: fmt::Debug {
 
 #[derive(Debug)]
 pub(crate) struct RunningJob {
-    pub(super) job: Box<dyn MultiStep>,
+    pub(super) job: Box<dyn MultiStepJob>,
     /// The client's command, to which the steps belong.
-    pub(super) pending: Pending,
+    pub(super) client_command: Pending,
     pub(super) redis_mode: RedisMode,
     pub(super) database: u8,
     pub(super) pending_steps: usize,
@@ -121,12 +123,12 @@ pub(crate) struct RunningJob {
 }
 
 impl RunningJob {
-    /// A job that no client waits for, without steps in flight.
-    pub(super) fn new(job: impl MultiStep + 'static, pending: Pending) -> Self {
+    /// Creates the state of a background job: no client waits for it, and it has no requests in flight yet.
+    pub(super) fn new(job: impl MultiStepJob + 'static, client_command: Pending) -> Self {
         let (job, redis_mode, is_answered) = (Box::new(job), RedisMode::Plain, true);
         Self {
             job,
-            pending,
+            client_command,
             redis_mode,
             database: 0,
             pending_steps: 0,
@@ -136,7 +138,7 @@ impl RunningJob {
         }
     }
 
-    pub(super) fn handle(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) {
+    pub(super) fn handle_step(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) {
         self.last_failure = self.job.take(step, outcome, steps).err().or(self.last_failure.take());
     }
 

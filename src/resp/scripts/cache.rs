@@ -14,14 +14,14 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 const SCRIPT_OVERHEAD: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
+pub(crate) struct ScriptCache {
     pub(crate) by_sha: Map<Name, Program>,
     /// The scripts by their text, which saves `EVAL` computing the SHA-1.
     pub(crate) by_source: Map<Arc<[u8]>, Program>,
     bytes: usize,
 }
 
-impl Cache {
+impl ScriptCache {
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }

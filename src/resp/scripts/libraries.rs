@@ -10,7 +10,7 @@ use crate::plan::ScriptSource;
 /// A snapshot of the cluster's function libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
-    /// The tag by which the registry knows this state of the libraries.
+    /// The version of this set of function libraries, as the cluster's script registry reports it.
     pub(crate) version_tag: Vec<u8>,
     pub(crate) loaded: Vec<LoadedLibrary>,
     /// The functions of all libraries, by their names in lower case.

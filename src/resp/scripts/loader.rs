@@ -45,14 +45,14 @@ impl LibraryLoader {
             meter::tick(COMPILE_COST_BASE + COMPILE_COST_PER_BYTE * source.len() as u64);
             (source, library)
         };
-        meter::begin_slice(SLICE_INSTRUCTIONS);
+        meter::begin_time_slice(SLICE_INSTRUCTIONS);
         self.store_progress(Task::start(move || sources.into_iter().map(describe).collect()));
     }
 
     /// Runs one time slice of library loading, if any is in progress. Returns whether loading has just finished.
     pub(crate) fn resume(&mut self) -> bool {
         let Some(task) = self.task.take() else { return false };
-        meter::begin_slice(SLICE_INSTRUCTIONS);
+        meter::begin_time_slice(SLICE_INSTRUCTIONS);
         self.store_progress(task.resume());
         !self.is_busy()
     }

@@ -4,14 +4,14 @@ use std::rc::Rc;
 
 use sunstar_base::Slot;
 
-use super::cache::Cache;
+use super::cache::ScriptCache;
 use super::libraries::Libraries;
 use super::loader::LibraryLoader;
 
 /// One core's cached scripts and libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
-    pub(crate) cache: Cache,
+    pub(crate) cache: ScriptCache,
     pub(crate) libraries: Rc<Libraries>,
     pub(crate) loader: LibraryLoader,
     pub(crate) key_slots_buffer: Vec<Slot>,

@@ -75,7 +75,7 @@ pub struct GatewayTotals {
     pub misses: u64,
 }
 
-/// A gateway's work across groups, since its start.
+/// A gateway's counters of cross-group transactions and reads, since its start.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct CrossGroupTotals {
@@ -92,7 +92,7 @@ pub struct CrossGroupTotals {
     /// Slots that keep the record of a prepared transaction, in the groups that the gateway's core leads.
     pub prepared_slots: u64,
     /// For how many milliseconds the oldest of `prepared_slots` is known to have been prepared.
-    pub oldest_hold_ms: u64,
+    pub oldest_prepare_ms: u64,
 }
 
 /// The counters of one command.
@@ -136,7 +136,7 @@ impl Statistics {
     }
 
     /// Counts the `calls` of a command within transactions or scripts. Their time counts for `EXEC` or the script.
-    pub(crate) fn record_nested(&mut self, command: &Command, calls: u32, failed: u32) {
+    pub(crate) fn record_nested_calls(&mut self, command: &Command, calls: u32, failed: u32) {
         self.commands += u64::from(calls);
         let counters = self.counters_mut(command);
         counters.calls += u64::from(calls);
@@ -190,12 +190,12 @@ impl Statistics {
             ReplyShape::Raw
             | ReplyShape::Transaction
             | ReplyShape::PartialExec
-            | ReplyShape::Step { .. } => {
+            | ReplyShape::JobStep { .. } => {
                 // After a wait for a lock, the number is the negative marker `Applied::SERVED` instead of hit and miss
                 // counts.
                 self.add_lookups(applied.number.max(0));
             }
-            // The sequencer counts its own lookups, because it discards some of its reads.
+            // The pipeline `Sequencer` counts its own key hits and misses, because it discards some of its reads.
             ReplyShape::Ok
             | ReplyShape::Number
             | ReplyShape::Watcher
@@ -203,7 +203,7 @@ impl Statistics {
         }
     }
 
-    /// Adds the hits and misses that are packed into the number of a call's outcome.
+    /// Adds keyspace hits (the low 32 bits of `number`) and misses (the high 32 bits).
     pub(crate) const fn add_lookups(&mut self, number: i64) {
         self.hits += number.cast_unsigned() & 0xffff_ffff;
         self.misses += number.cast_unsigned() >> 32;

@@ -52,7 +52,7 @@ impl Stats {
         if self.is_slow(timing.elapsed)
             && self
                 .slow_log
-                .accepts(timing.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
+                .should_log(timing.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
             && let Some(args) = state.batch.logged_args.get(position)
         {
             self.log_slow(timing, state, args);
@@ -85,7 +85,7 @@ impl Stats {
         let failed = self.record_error(state);
         let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
         self.statistics.record_call(command, when.elapsed, failed, tracks_latency);
-        let threshold = self.parameters.get_u64(Parameter::LatencyMillis);
+        let threshold = self.parameters.get_u64(Parameter::LatencyThresholdMs);
         self.latencies.sample(command, when, threshold);
     }
 

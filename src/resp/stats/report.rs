@@ -35,7 +35,7 @@ pub(crate) struct StatsReport {
     /// Bytes that connections hold.
     pub(crate) client_bytes: usize,
     /// The largest input buffer and the largest unread output of any client, in bytes.
-    pub(crate) max_buffers: (usize, usize),
+    pub(crate) largest_client_buffers: (usize, usize),
     /// Clients that watch keys, and how many keys these are.
     pub(crate) watch_counts: (usize, usize),
     pub(crate) tracking: TrackingCounts,
@@ -55,8 +55,10 @@ impl StatsReport {
         self.clients += other.clients;
         self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
-        self.max_buffers.0 = self.max_buffers.0.max(other.max_buffers.0);
-        self.max_buffers.1 = self.max_buffers.1.max(other.max_buffers.1);
+        self.largest_client_buffers.0 =
+            self.largest_client_buffers.0.max(other.largest_client_buffers.0);
+        self.largest_client_buffers.1 =
+            self.largest_client_buffers.1.max(other.largest_client_buffers.1);
         self.watch_counts.0 += other.watch_counts.0;
         self.watch_counts.1 += other.watch_counts.1;
         self.tracking.clients += other.tracking.clients;
@@ -96,7 +98,7 @@ impl BlockingCounts {
         let args = strip_once_envelope(unscoped(&args));
         let command = args.first().and_then(|name| Command::by_name(name));
         let Some(command) = command.filter(|it| it.arity_ok(args.len())) else { return };
-        // The destination of a move is not waited for.
+        // `BLMOVE` and `BRPOPLPUSH` block only on their source key, so skip the destination.
         let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };
         for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)
         {

@@ -38,7 +38,7 @@ impl SlowLog {
 
     /// Whether to log a slow command that ends at `at`. At most `max` are logged per timestamp, as most are slow under
     /// load.
-    pub(super) fn accepts(&self, at: WallTime, max: u64) -> bool {
+    pub(super) fn should_log(&self, at: WallTime, max: u64) -> bool {
         let is_full = self.commands.len() as u64 >= max;
         !is_full || self.commands.front().is_some_and(|oldest| oldest.time != at)
     }

@@ -116,7 +116,7 @@ fn only_the_default_user_exists_at_first() {
 #[test]
 fn advertised_addresses_follow_the_clients_listener() {
     let mut env = Harness::new(Faults::default());
-    let mut view = spread_view();
+    let mut view = one_leader_per_node_view();
     for (node, known) in &mut view.nodes {
         // Node 3 has only one address.
         known.resp_address = Some(match node.0 {

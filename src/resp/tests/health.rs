@@ -124,7 +124,7 @@ fn a_removed_node_disconnects_its_clients_at_once() {
     let mut env = Harness::new(Faults::default());
     let client = env.connect_plain(1);
     env.pass_millis(0);
-    env.gateway.update_view(View { node: NodeId(9), ..test_view(|_| Some(2)) });
+    env.gateway.update_view(TopologyView { node: NodeId(9), ..test_view(|_| Some(2)) });
     env.pass_millis(0);
     assert_eq!(env.closed, [client]);
     let late = env.connect_plain(2);

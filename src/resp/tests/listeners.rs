@@ -7,7 +7,7 @@ use super::*;
 /// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
 fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
     let mut env = Harness::new(Faults::default());
-    env.gateway.update_view(spread_view());
+    env.gateway.update_view(one_leader_per_node_view());
     let (plain, cluster) = (env.connect_plain(1), env.connect(2));
     (env, plain, cluster)
 }
@@ -47,7 +47,7 @@ fn stopping_node_rejects_only_clients_it_cannot_redirect() {
 fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
     let (mut env, ..) = harness_with_clients();
     let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
-    env.gateway.add_plain_listener(to);
+    env.gateway.add_standalone_listener(to);
     env.gateway.on_connect(client, (to, to), 0, env.now);
     env.check(client, "SET foo 1", "+OK");
 }

@@ -20,7 +20,7 @@ impl Harness {
     }
 
     /// Installs `view` with a newer map, in which this node is no longer a member of group 3.
-    pub(super) fn leave_third_group(&mut self, mut view: View) {
+    pub(super) fn leave_third_group(&mut self, mut view: TopologyView) {
         let map = Rc::make_mut(&mut view.map);
         map.epoch += 1;
         map.groups[2].members.retain(|&node| node != NodeId(1));
@@ -149,7 +149,7 @@ fn shard_channels_follow_their_slot() {
     let (mut env, [client, _]) = Harness::with_clients();
     env.check_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
     env.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
-    env.leave_third_group(spread_view());
+    env.leave_third_group(one_leader_per_node_view());
     env.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
 }
 

@@ -4,7 +4,7 @@ use sunstar_base::{ClusterVersion, Micros};
 use sunstar_commands::Command;
 use tracing::level_filters::LevelFilter;
 
-use super::{Harness, NodeStats, View};
+use super::{Harness, NodeStats, TopologyView};
 
 #[test]
 fn keepalive_and_log_level_default_to_the_nodes_settings() {
@@ -34,7 +34,7 @@ fn min_replicas_to_write_is_limited_to_the_quorum() {
 #[test]
 fn settings_that_older_nodes_ignore_need_the_upgrade() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.set_version(ClusterVersion::FIFTH);
+    env.gateway.set_cluster_version(ClusterVersion::FIFTH);
     let commands = "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels";
     env.check(client, commands, "+OK");
     for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
@@ -219,7 +219,7 @@ fn info_has_every_monitored_field_once() {
 fn memory_and_key_statistics_are_current() {
     let (mut env, client) = Harness::with_client();
     let set_stats = |env: &mut Harness, stats| {
-        env.gateway.update_view(View { stats, ..env.gateway.view().clone() });
+        env.gateway.update_view(TopologyView { stats, ..env.gateway.view().clone() });
     };
     let node_stats = NodeStats {
         keys: 4,

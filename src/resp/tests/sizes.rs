@@ -17,7 +17,7 @@ impl Harness {
 
     /// Leaves this core only `bytes` of the memory budget.
     pub(super) fn limit_budget(&mut self, bytes: usize) {
-        self.gateway.sync_budget(self.gateway.cx.budget.limit - bytes);
+        self.gateway.sync_memory_usage(self.gateway.cx.budget.limit - bytes);
     }
 }
 
@@ -120,7 +120,7 @@ fn size_settings_have_the_ranges_and_errors_of_redis() {
 #[test]
 fn before_the_upgrade_the_earlier_limits_hold() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.set_version(ClusterVersion::THIRD);
+    env.gateway.set_cluster_version(ClusterVersion::THIRD);
     assert_eq!(env.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
     env.check_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
 }

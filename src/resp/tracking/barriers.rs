@@ -18,29 +18,29 @@ use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Outcome, ReplyHead, RequestBuilder};
 
-use super::tracker::Tracker;
+use super::tracker::KeyTracker;
 use crate::connection::Connection;
 use crate::context::{Context, MessageBody};
 
-/// How long replies wait for a replica that lags.
+/// How long a caching client's replies wait for a lagging local replica to report the client's own writes.
 const REPLICA_WAIT_MAX: Micros = Micros::from_secs(1);
 
-/// The key that a barrier reads. Any will do: a replica catches up before it checks whether the key is its own.
+/// The dummy key that is read to wait for a replica to catch up. Any will do: ownership is checked afterwards.
 const BARRIER_READ_KEY: &[u8] = b"sunstar:barrier";
 
 /// One core's barriers, each of which holds a caching client's replies until its writes' invalidations have arrived.
 #[derive(Debug, Default)]
-pub(crate) struct Barriers {
-    /// Whether the driver forwards barrier reads to this node's replicas.
+pub(crate) struct InvalidationBarriers {
+    /// Whether caching clients wait for their own writes' invalidations, which needs the driver to read local replicas.
     pub(crate) is_enabled: bool,
-    /// The open barriers by number, which is also the order of their deadlines.
+    /// The caching clients that wait for their writes' invalidations, by barrier ID, which is also deadline order.
     pending: BTreeMap<u64, Barrier>,
     last_id: u64,
-    /// Reads to be sent, each with its barrier's number.
+    /// The unsent reads that wait for a local replica to catch up, each as its barrier's ID and the group.
     unsent_reads: VecDeque<(u64, GroupId)>,
     /// The barriers that have received a group's key changes in this event-loop turn, listed once per group.
-    caught_up_ids: Vec<u64>,
-    /// The numbers of the completed barriers, whose connections may be resumed.
+    caught_up_barriers: Vec<u64>,
+    /// The IDs of the finished waits for invalidations (barriers), whose connections may be resumed.
     finished_ids: Vec<u64>,
 }
 
@@ -48,11 +48,11 @@ pub(crate) struct Barriers {
 struct Barrier {
     connection: ConnectionId,
     deadline: Time,
-    /// How many groups' changes have not arrived yet; `None` until the reads are sent.
+    /// The number of written groups whose key changes have not arrived; `None` until the local replicas are queried.
     groups_left: Option<usize>,
 }
 
-impl Barriers {
+impl InvalidationBarriers {
     pub(crate) fn is_busy(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -61,9 +61,10 @@ impl Barriers {
         self.pending.first_key_value().map(|(_, barrier)| barrier.deadline)
     }
 
-    /// Begins or ends one barrier, if that is due. Call it only after the tracker has sent all due invalidations.
+    /// Starts or ends one caching client's wait for the invalidations of its own writes, if that is due. Call it only
+    /// after the tracker has sent all due invalidations.
     #[inline]
-    pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &Tracker) -> bool {
+    pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &KeyTracker) -> bool {
         if let Some(connection) = cx.outbox.awaiting_invalidations.pop() {
             self.begin(cx, tracker, connection);
         } else if let Some(number) = self.finished_ids.pop() {
@@ -75,8 +76,8 @@ impl Barriers {
     }
 
     /// Starts a connection's wait for its writes' invalidations. The replicas are read once its transactions have finished.
-    fn begin(&mut self, cx: &mut Context, tracker: &Tracker, connection: ConnectionId) {
-        let state = cx.connections.get_mut(connection).filter(|it| it.is_at_barrier());
+    fn begin(&mut self, cx: &mut Context, tracker: &KeyTracker, connection: ConnectionId) {
+        let state = cx.connections.get_mut(connection).filter(|it| it.awaits_invalidations());
         let Some(writes) = state.and_then(Connection::own_writes) else { return };
         let number = *writes.barrier_id.get_or_insert_with(|| {
             self.last_id += 1;
@@ -101,16 +102,16 @@ impl Barriers {
         let Some(writes) = state.own_writes().filter(|it| it.barrier_id == Some(number)) else {
             return;
         };
-        writes.needs_flush |= groups_left != Some(0);
-        state.leave_barrier();
+        writes.must_invalidate_all |= groups_left != Some(0);
+        state.release_held_replies();
         cx.resume_connection(connection);
     }
 
-    pub(crate) fn has_reads(&self) -> bool {
+    pub(crate) fn has_unsent_reads(&self) -> bool {
         !self.unsent_reads.is_empty()
     }
 
-    /// The next read of a barrier, as a frame for this core's reactor.
+    /// Returns the next read that waits for a local replica to catch up, as a frame for this core's reactor.
     pub(crate) fn take_read(&mut self) -> Option<AlignedBuf> {
         let (number, group) = self.unsent_reads.pop_front()?;
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
@@ -119,7 +120,7 @@ impl Barriers {
         Some(AlignedBuf::copy_of(&frame))
     }
 
-    /// Handles a replica's response to a barrier's read.
+    /// Handles the response to a read that checks that the local replica has applied a caching client's writes.
     pub(crate) fn handle_reply(&mut self, cx: &mut Context, head: &ReplyHead) {
         let core = ShardMap::home_core(head.group, cx.settings.smp).0;
         if head.outcome != Outcome::Ok {
@@ -127,17 +128,17 @@ impl Barriers {
         } else if core == cx.settings.core {
             self.mark_caught_up(head.request);
         } else {
-            cx.send_to(core, MessageBody::Barrier(head.request));
+            cx.send_to(core, MessageBody::TrackingBarrier(head.request));
         }
     }
 
-    /// Records that one more group's changes for a barrier will have arrived by the end of this event-loop turn.
+    /// Records that barrier `number` will have one more group's key changes by the end of this event-loop turn.
     pub(crate) fn mark_caught_up(&mut self, number: u64) {
-        self.caught_up_ids.push(number);
+        self.caught_up_barriers.push(number);
     }
 
     pub(crate) fn end_turn(&mut self) {
-        while let Some(number) = self.caught_up_ids.pop() {
+        while let Some(number) = self.caught_up_barriers.pop() {
             if let Some(Barrier { groups_left: Some(awaited), .. }) = self.pending.get_mut(&number)
             {
                 *awaited -= 1;

@@ -5,6 +5,6 @@ mod readers;
 mod redirect;
 mod tracker;
 
-pub(crate) use barriers::Barriers;
+pub(crate) use barriers::InvalidationBarriers;
 pub(crate) use redirect::{is_target_found, target_gone};
-pub(crate) use tracker::{Tracker, record_executed, record_write};
+pub(crate) use tracker::{KeyTracker, record_executed, record_write};

@@ -3,7 +3,7 @@
 use sunstar_base::ConnectionId;
 use sunstar_wire::resp::Protocol;
 
-use super::tracker::Tracker;
+use super::tracker::KeyTracker;
 use crate::connection::{StaleKeys, Tracking, TrackingOptions, write_invalidation};
 use crate::context::{Context, CoreReply, MessageBody};
 
@@ -11,7 +11,7 @@ pub(crate) fn is_target_found(parts: &[CoreReply]) -> bool {
     parts.iter().any(|part| matches!(part, CoreReply::HasRedirectTarget(true)))
 }
 
-impl Tracker {
+impl KeyTracker {
     /// Whether the client with the ID `target` is on this core. If so, records it as a `REDIRECT` target.
     pub(crate) fn find_target(&mut self, cx: &mut Context, target: u64) -> bool {
         let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_closed);
@@ -23,7 +23,7 @@ impl Tracker {
         self.redirect_targets.remove(&target);
     }
 
-    /// Turns tracking on once all cores have looked for the target. If none has found it, the client stays as it was.
+    /// Turns tracking on once all cores have looked for the `REDIRECT` client. If none has it, nothing changes.
     pub(crate) fn finish_redirect_setup(
         &mut self,
         cx: &mut Context,
@@ -82,7 +82,7 @@ impl Tracker {
 /// Marks the redirection of this core's connection `source` as broken, because its target is gone.
 pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
     let Some(state) = cx.connections.get_mut(source) else { return };
-    let Some(redirection) = state.redirection_mut().filter(|it| it.target == target) else {
+    let Some(redirection) = state.tracking_redirect_mut().filter(|it| it.target == target) else {
         return;
     };
     redirection.is_broken = true;

@@ -35,7 +35,7 @@ const READER_TABLE_BYTES_MAX: usize = 64 << 20;
 
 /// One core's tracking clients, the keys that they have read, and their pending invalidations.
 #[derive(Debug, Default)]
-pub(crate) struct Tracker {
+pub(crate) struct KeyTracker {
     clients: BTreeSet<ConnectionId>,
     broadcast_clients: BTreeSet<ConnectionId>,
     /// The tracking clients whose scripts read keys that are not in `readers` yet.
@@ -46,15 +46,15 @@ pub(crate) struct Tracker {
     /// The groups of which this node learns which keys change.
     reporting_groups: VecSet<GroupId>,
     /// The changes that arrived in this event-loop turn. They are held until that turn's replies are written.
-    new_changes: Vec<Change>,
-    /// The changes whose invalidations may be sent now.
-    due_changes: Vec<Change>,
+    new_key_changes: Vec<Change>,
+    /// The key changes whose cache invalidations may be sent to clients now.
+    due_key_changes: Vec<Change>,
     invalidations: BTreeMap<ConnectionId, BTreeSet<Vec<u8>>>,
     /// Connections that get the invalidations of others, by client ID.
     pub(super) redirect_targets: BTreeMap<u64, ConnectionId>,
 }
 
-impl Tracker {
+impl KeyTracker {
     /// Remembers that a client reads a key, and invalidates other keys if the table is full.
     fn add_reader(&mut self, key: &[u8], reader: ConnectionId) {
         self.readers.add(key, reader);
@@ -116,21 +116,21 @@ impl Tracker {
         self.receive_changes(changes);
     }
 
-    /// Releases the changes of this event-loop turn, so that their invalidations can be sent.
+    /// Marks the key changes of this event-loop turn as due, so that their cache invalidations can be sent.
     pub(crate) fn end_turn(&mut self) {
-        self.due_changes.append(&mut self.new_changes);
+        self.due_key_changes.append(&mut self.new_key_changes);
     }
 
     /// Queues the changes that any reactor of this node reports.
     pub(crate) fn receive_changes(&mut self, changes: Vec<Change>) {
         if !self.clients.is_empty() {
-            self.new_changes.extend(changes);
+            self.new_key_changes.extend(changes);
         }
     }
 
     pub(crate) fn add_client(&mut self, state: &Connection) {
         self.clients.insert(state.id);
-        if state.is_broadcast() {
+        if state.has_bcast_tracking() {
             self.broadcast_clients.insert(state.id);
         }
     }
@@ -144,7 +144,7 @@ impl Tracker {
         let Self { tracking_cores, redirect_targets, .. } = std::mem::take(self);
         *self = Self { tracking_cores, redirect_targets, ..Self::default() };
         for core in cx.other_cores() {
-            cx.send_to(core, MessageBody::HasTrackers(false));
+            cx.send_to(core, MessageBody::HasTrackingClients(false));
         }
         self.set_core_tracking(cx, cx.settings.core, false);
     }
@@ -172,14 +172,14 @@ impl Tracker {
             if it.runs_script() { !scripts_report } else { it.has(Flags::READONLY) }
         };
         if let Some(command) = command.filter(names_keys) {
-            keys::find(command, args).for_each(|key| tracking.record_read(key));
+            keys::command_keys(command, args).for_each(|key| tracking.record_read(key));
         }
         if state.multi.queued.is_some() {
             return;
         }
         let keeps_caching = command.is_some_and(|command| command.container().id == Id::CLIENT);
         let named = tracking.take_command_keys(keeps_caching);
-        // Skip commands that sent no call, except an incrementally answered `EXEC`, which sends its call later.
+        // Skip commands that sent no request to a group, except an `EXEC` answered in parts, which sends one later.
         if status != Verdict::InFlight && state.multi.exec.is_none() {
             return;
         }
@@ -190,7 +190,7 @@ impl Tracker {
 
     /// Records the keys of a blocking read's attempt, if one has just started. Recording them with the reply would be
     /// too late.
-    pub(crate) fn track_attempt(
+    pub(crate) fn track_blocking_read(
         &mut self,
         state: &mut Connection,
         command: &Command,
@@ -201,7 +201,7 @@ impl Tracker {
         let is_attempt =
             matches!(phase, Some(WaitPhase::Executing { .. } | WaitPhase::FinalAttempt));
         let Some(tracking) = state.tracking.as_mut().filter(|_| is_attempt) else { return };
-        for key in keys::find(command, args) {
+        for key in keys::command_keys(command, args) {
             if tracking.would_track(key) {
                 self.begin_read(tracking, key.to_vec(), state.id);
             }
@@ -209,7 +209,7 @@ impl Tracker {
     }
 
     fn begin_read(&mut self, tracking: &mut Tracking, key: Vec<u8>, reader: ConnectionId) {
-        if !tracking.is_broadcast() {
+        if !tracking.is_bcast_mode() {
             self.add_reader(&key, reader);
         }
         tracking.in_flight_read_keys.insert(key);
@@ -221,7 +221,7 @@ impl Tracker {
         if !self.script_clients.is_empty() {
             self.record_script_reads(cx);
         }
-        let is_due = !self.due_changes.is_empty() || !self.invalidations.is_empty();
+        let is_due = !self.due_key_changes.is_empty() || !self.invalidations.is_empty();
         if is_due {
             self.send_invalidations(cx);
         }
@@ -244,7 +244,7 @@ impl Tracker {
     #[inline(never)]
     fn send_invalidations(&mut self, cx: &mut Context) {
         let mut is_any = false;
-        for change in std::mem::take(&mut self.due_changes) {
+        for change in std::mem::take(&mut self.due_key_changes) {
             match change {
                 Change::Key { key, by } => self.key_changed(cx, &key, by),
                 Change::Any => is_any = true,
@@ -261,7 +261,7 @@ impl Tracker {
         }
         for (client, keys) in pending {
             let Some(state) = cx.connections.get_mut(client) else { continue };
-            state.mark_stale((!is_any).then_some(keys));
+            state.invalidate_keys((!is_any).then_some(keys));
             cx.outbox.to_flush.push(client);
         }
     }
@@ -311,7 +311,7 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     let Some(tracking) = &mut state.tracking else { return };
     // `NOLOOP` does not silence a flush, which a transaction may contain.
     let may_flush = !pending.command.id.is_keyed()
-        || matches!(pending.shape, ReplyShape::PartialExec | ReplyShape::Step { .. });
+        || matches!(pending.shape, ReplyShape::PartialExec | ReplyShape::JobStep { .. });
     if tracking.no_loop && !may_flush {
         return;
     }
@@ -319,8 +319,8 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     if let Outcome::Applied(applied) = outcome {
         writes.groups.insert(applied.place.group);
     } else {
-        // After a failed step, a resolver may finish the transaction at any time.
-        writes.needs_flush |= !writes.unfinished_jobs.is_empty();
+        // After a failed request, the transaction's writes may be applied at any later time, so invalidate the whole cache.
+        writes.must_invalidate_all |= !writes.unfinished_jobs.is_empty();
     }
 }
 

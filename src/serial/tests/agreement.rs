@@ -25,7 +25,8 @@ fn the_verdict_is_that_of_trying_every_order() {
         } else {
             check(&history)
         };
-        let expected = has_serial_order(&transactions.iter().collect::<Vec<_>>(), &State::new());
+        let expected =
+            has_serial_order(&transactions.iter().collect::<Vec<_>>(), &DatabaseState::new());
         assert!(!matches!(verdict, Verdict::Undecided { .. }), "seed {seed}\n{}", listing());
         assert_eq!(is_serializable(&verdict), expected, "seed {seed}: {verdict:?}\n{}", listing());
         passed += u64::from(expected);
@@ -96,10 +97,10 @@ struct KeyState {
     counter: Option<i64>,
 }
 
-type State = BTreeMap<Value, KeyState>;
+type DatabaseState = BTreeMap<Value, KeyState>;
 
 /// Whether a valid serial order exists, by brute force from the definition of strict serializability.
-fn has_serial_order(remaining: &[&Transaction], state: &State) -> bool {
+fn has_serial_order(remaining: &[&Transaction], state: &DatabaseState) -> bool {
     let counters: BTreeSet<&Value> = remaining
         .iter()
         .flat_map(|it| &it.operations)
@@ -125,7 +126,7 @@ fn has_serial_order(remaining: &[&Transaction], state: &State) -> bool {
 }
 
 /// Executes one operation, and returns whether its result matches the recorded one.
-fn replay_operation(state: &mut State, operation: &Operation) -> bool {
+fn replay_operation(state: &mut DatabaseState, operation: &Operation) -> bool {
     let stored = state.entry(operation.key().clone()).or_default();
     match (operation, &mut stored.counter) {
         (Operation::Append { value, .. }, _) => stored.list.push(value.clone()),

@@ -106,7 +106,7 @@ fn surprising_but_valid_histories_pass() {
         &["0 1 ok ['write','x',1]", "1 2 ok ['read','x',null]"],
         // A failed transaction is retried with the same value.
         &["0 1 failed ['append','x',1]", "2 3 ok ['append','x',1]", "4 5 ok ['read','x',['1']]"],
-        // A key becomes absent again, and a value is written twice.
+        // Values may repeat: a key can be deleted after a write, and the same value can be written twice.
         &["0 1 ok ['write','x',1]", "2 3 ok ['write','x',null]", "4 5 ok ['read','x',null]"],
         &[
             "0 1 ok ['write','x',1]",

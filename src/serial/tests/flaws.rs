@@ -50,22 +50,23 @@ fn each_flaw_is_found_and_named() {
         (Flaw::NoRollback, Lists, &[AbortedRead]),
     ];
     for (flaw, workload, expected) in planted {
-        let found = kinds_of(flaw, workload);
+        let found = detected_anomalies(flaw, workload);
         let missing: Vec<_> = expected.iter().filter(|kind| !found.contains(kind)).collect();
         assert!(missing.is_empty(), "{flaw:?} with {workload:?}: no {missing:?} in {found:?}");
     }
 }
 
-/// The reported anomaly kinds must not be more severe than the planted bug.
+/// A model database with weaker isolation must yield only the anomalies that its isolation level permits.
 #[test]
 fn weaker_isolation_yields_only_its_own_anomalies() {
-    assert_eq!(kinds_of(Flaw::StaleReplica, Lists), BTreeSet::from([Kind::StaleRead]));
-    let found = kinds_of(Flaw::SnapshotIsolation, Lists);
+    assert_eq!(detected_anomalies(Flaw::StaleReplica, Lists), BTreeSet::from([Kind::StaleRead]));
+    let found = detected_anomalies(Flaw::SnapshotIsolation, Lists);
     assert!(found.is_subset(&BTreeSet::from([Kind::WriteSkew, Kind::StaleRead])), "{found:?}");
 }
 
-/// Returns the anomaly kinds from many short runs. In a long run, the first stage that finds anything hides the others.
-fn kinds_of(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
+/// Returns the anomaly kinds from many short runs. In a long run, the checker would stop at its first failing stage and
+/// miss the other kinds.
+fn detected_anomalies(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
     let config =
         |seed| Config { flaw: Some(flaw), failed_per_mille: 50, ..Config::new(workload, 20, seed) };
     (0..300)

@@ -53,7 +53,7 @@ fn one_transaction_over_many_keys_passes() {
     assert!(is_serializable(&check(&build_history(readers.chain([writer])))));
 }
 
-/// The first increment ends first, but must be ordered last. Forty unrelated choices lie between it and the read.
+/// The search must backtrack over 40 unrelated choices to find that the increment that ends first is ordered last.
 #[test]
 fn a_wrong_choice_is_found_behind_unrelated_ones() {
     let until = |end, operation| Transaction::new(0, 0..=end, Outcome::Ok, vec![operation]);

@@ -9,7 +9,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::{bool_flag, byte_size, duration_flag, required_arg, value_flag};
 
 use super::rate_limit::RateLimit;
-use super::reading::Selector;
+use super::reading::RestorePointSelector;
 use super::store::Store;
 use super::store_retry::RetryPolicy;
 
@@ -45,9 +45,9 @@ pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
     [rate, timeout_argument().help("Give up after this long without progress")]
 }
 
-fn scratch_argument() -> Arg {
+fn max_scratch_flag() -> Arg {
     let help = "The most to keep in TMPDIR; a larger backup is read several times. Default: half of the free space";
-    value_flag("max-scratch", "SIZE", help).value_parser(parse_scratch)
+    value_flag("max-scratch", "SIZE", help).value_parser(parse_scratch_size)
 }
 
 fn timeout_argument() -> Arg {
@@ -66,7 +66,7 @@ pub fn restore_arguments(command: Command) -> Command {
     command
         .arg(location_argument())
         .args(restore_point_args())
-        .args([replace, keys_only, replace_users, scratch_argument(), timeout_argument()])
+        .args([replace, keys_only, replace_users, max_scratch_flag(), timeout_argument()])
         .after_help(RESTORE_HELP)
 }
 
@@ -77,7 +77,7 @@ pub fn inspect_command() -> Command {
         .arg(location_argument())
         .args(restore_point_args())
         .arg(bool_flag("list", "List every cut"))
-        .args([scratch_argument(), timeout_argument()])
+        .args([max_scratch_flag(), timeout_argument()])
 }
 
 /// The command line of `sunstar inspect backups`.
@@ -96,7 +96,7 @@ pub(super) fn rate_limit(matches: &ArgMatches) -> RateLimit {
     RateLimit::parse(matches.get_one("max-rate").copied())
 }
 
-pub(super) fn scratch_max(matches: &ArgMatches) -> Option<u64> {
+pub(super) fn scratch_bytes_max(matches: &ArgMatches) -> Option<u64> {
     matches.get_one("max-scratch").copied()
 }
 
@@ -112,12 +112,14 @@ pub(super) fn open_store(matches: &ArgMatches, location: &str) -> Result<Store, 
 /// Returns the size in bytes of the backup at `location`. Tolerates a backup that a schedule has just deleted.
 pub(super) fn backup_size(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
     Ok(Store::list_location(location, &RetryPolicy::with_timeout(timeout_from_args(matches)))?
-        .bytes)
+        .total_bytes)
 }
 
-pub(super) fn restore_point_choice(matches: &ArgMatches) -> Selector {
-    let number = matches.get_one("cut").copied().map(Selector::Number);
-    number.or(matches.get_one("at").copied().map(Selector::At)).unwrap_or(Selector::Newest)
+pub(super) fn restore_point_choice(matches: &ArgMatches) -> RestorePointSelector {
+    let number = matches.get_one("cut").copied().map(RestorePointSelector::Number);
+    number
+        .or(matches.get_one("at").copied().map(RestorePointSelector::At))
+        .unwrap_or(RestorePointSelector::Newest)
 }
 
 pub(super) fn source_cluster(matches: &ArgMatches) -> Option<ClusterId> {
@@ -142,7 +144,7 @@ pub(super) fn restore_point_args() -> [Arg; 3] {
     [at, cut, value_flag("from-cluster", "ID", help).value_parser(parse_cluster)]
 }
 
-fn parse_scratch(text: &str) -> Result<u64, String> {
+fn parse_scratch_size(text: &str) -> Result<u64, String> {
     let bytes = Some(byte_size::parse(text)?).filter(|&it| it >= 1 << 20);
     bytes.ok_or_else(|| "write at least 1MiB, such as 20GiB".to_owned())
 }

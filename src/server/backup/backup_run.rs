@@ -14,7 +14,7 @@ use sunstar_backup::{
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{BackupName, RESTORING_ERROR, has_ignored_suffix};
+use sunstar_placement::{BackupName, RESTORING_ERROR, has_query_or_fragment};
 use sunstar_remote::master::MasterClient;
 use sunstar_wire::map::ClusterView;
 
@@ -28,7 +28,7 @@ use super::snapshot_retry::FailedAttempt;
 use super::store::Store;
 use super::store_retry::RetryPolicy;
 use super::summary::{Summary, describe};
-use super::uploads::{PartSink, UploadOrder, Uploads};
+use super::uploads::{BackupFileSink, UploadOrder, Uploads};
 use super::{arguments, reading};
 
 /// The interval between restore points with `--follow`.
@@ -38,7 +38,7 @@ pub(super) struct BackupOptions {
     pub(super) rate_limit: RateLimit,
     /// How long to keep retrying without progress.
     pub(super) timeout: Duration,
-    /// The users and settings to back up. Without settings, format 1 is written, which older releases can read.
+    /// The users and settings to back up. Without settings, backup format 1 is used, which older releases can read.
     pub(super) metadata: UsersAndSettings,
     /// Reports new restore points to the cluster. Present only for a continuous (`--follow`) backup.
     pub(super) reporter: Option<BackgroundReporter>,
@@ -70,13 +70,13 @@ pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
 
 /// Rejects locations used by scheduled backups, where a manual backup would be deleted or would hide them.
 fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
-    if has_ignored_suffix(location) {
+    if has_query_or_fragment(location) {
         log(&format!("warning: the store ignores what follows ? or # in {location}"));
     }
     let is_numbered = |name: &BackupName| name.serial.is_some();
     let listing = Store::list_location(location, &RetryPolicy::with_timeout(timeout))?;
     if BackupName::parse(location).as_ref().is_some_and(is_numbered)
-        || listing.expected_parts == 0 && listing.backups.iter().any(is_numbered)
+        || listing.expected_files == 0 && listing.backups.iter().any(is_numbered)
     {
         return Err(Failure::general(format!(
             "{location} belongs to a schedule; choose a new location"
@@ -112,7 +112,7 @@ fn back_up_to(
 /// Writes a new, non-resumable backup to `sink`. Returns its only restore point and the bytes written.
 pub(super) fn back_up_to_sink(
     mut links: LinkPool,
-    sink: impl PartSink,
+    sink: impl BackupFileSink,
     options: BackupOptions,
 ) -> Result<(RestorePoint, u64), Failure> {
     let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
@@ -127,7 +127,7 @@ pub(super) fn back_up_to_sink(
 
 struct BackupRun<S> {
     sink: S,
-    links: LinkPool,
+    link_pool: LinkPool,
     rate_limit: RateLimit,
     /// Whether backup files are written in format 2, which is compressed and holds the users and settings.
     is_compressed: bool,
@@ -143,7 +143,7 @@ struct BackupRun<S> {
 
 impl BackupRun<Uploads> {
     fn open(&mut self) -> Result<Backup, Failure> {
-        let cluster = self.links.fetch_map().map_err(Failure::unreachable)?.cluster;
+        let cluster = self.link_pool.fetch_map().map_err(Failure::unreachable)?.cluster;
         let Some(chain) = reading::verify_for_resume(&self.sink.store)? else {
             let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
             return Backup::create(self, identity).map_err(Failure::general);
@@ -159,7 +159,7 @@ impl BackupRun<Uploads> {
         Ok(Backup::resume(chain))
     }
 
-    /// Adds restore points until a signal arrives. The replicas keep their snapshots, so that a restart can resume.
+    /// Adds restore points until a signal arrives. The replicas keep the backup's snapshots, so a rerun can resume.
     fn run_continuously(
         &mut self,
         backup: &mut Backup,
@@ -188,11 +188,11 @@ impl BackupRun<Uploads> {
     }
 }
 
-impl<S: PartSink> BackupRun<S> {
-    fn new(sink: S, links: LinkPool, options: &BackupOptions) -> Self {
+impl<S: BackupFileSink> BackupRun<S> {
+    fn new(sink: S, link_pool: LinkPool, options: &BackupOptions) -> Self {
         Self {
             sink,
-            links,
+            link_pool,
             rate_limit: options.rate_limit,
             is_compressed: options.metadata.settings.is_some(),
             users_and_settings: UsersAndSettings::default(),
@@ -224,8 +224,8 @@ impl<S: PartSink> BackupRun<S> {
                 Ok(point) => return Ok(point),
                 Err(error) => error,
             };
-            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
-            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
+            let attempt = FailedAttempt { error, started_at, last_data_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.link_pool, &mut self.progress)?;
         }
     }
 
@@ -235,14 +235,14 @@ impl<S: PartSink> BackupRun<S> {
     }
 }
 
-impl<S: PartSink> BackupIo for BackupRun<S> {
+impl<S: BackupFileSink> BackupIo for BackupRun<S> {
     fn now(&self) -> WallTime {
         wall_time()
     }
 
     fn map(&mut self) -> Result<ClusterView, BackupError> {
-        self.links.fetch_map().map_err(|cause| {
-            if self.links.is_cluster_replaced() {
+        self.link_pool.fetch_map().map_err(|cause| {
+            if self.link_pool.is_cluster_replaced() {
                 let text = "another cluster runs at these addresses, as after a rebuild; keep this backup, and choose a new location";
                 return BackupError::Fatal(text.to_owned());
             }
@@ -251,15 +251,15 @@ impl<S: PartSink> BackupIo for BackupRun<S> {
     }
 
     fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
-        self.links.request_all(requests)
+        self.link_pool.request_all(requests)
     }
 
     fn exchange_bytes_max(&self) -> usize {
-        self.rate_limit.exchange_bytes_max()
+        self.rate_limit.bytes_per_fetch_max()
     }
 
     fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
-        self.links.keep_resending(requests, limit);
+        self.link_pool.keep_resending(requests, limit);
     }
 
     fn refusal_amid_restore(&self) -> Option<BackupError> {
@@ -280,7 +280,7 @@ impl<S: PartSink> BackupIo for BackupRun<S> {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
+        sleep_until(self.last_progress_at + self.rate_limit.min_transfer_time(progress));
         self.last_progress_at = now();
         let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
         self.progress.print_if_due(|| {

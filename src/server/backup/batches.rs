@@ -8,40 +8,40 @@ use std::ops::Range;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::spool::{BUCKET_SLOTS, interleaved_buckets};
+use super::spool::{SLOTS_PER_BUCKET, interleaved_buckets};
 
-/// The most ranges of backup file numbers kept per slot. With `--follow`, a slot may be in every second file.
-const PART_RANGES_MAX: usize = 8;
+/// Limits the ranges of file numbers indexed per slot, as with `--follow` a slot may be in every second backup file.
+const FILE_RANGES_PER_SLOT_MAX: usize = 8;
 
-/// Maps each slot to the backup parts that hold its data.
-pub(super) struct SlotIndex(Vec<SlotParts>);
+/// Maps each slot to the backup files that hold its data.
+pub(super) struct SlotFileIndex(Vec<SlotFiles>);
 
 #[derive(Clone, Default)]
-struct SlotParts {
+struct SlotFiles {
     /// The size of the slot's data in the temporary spool files.
     bytes: u64,
     /// Ascending ranges of backup file numbers that include every file with data of this slot.
-    part_ranges: Vec<Range<u64>>,
+    file_ranges: Vec<Range<u64>>,
 }
 
 /// A set of slots that are extracted from the backup in one pass.
 pub(super) struct SlotBatch {
     pub(super) slots: Vec<Slot>,
     /// The numbers of the backup files to read, as ascending, disjoint ranges.
-    part_ranges: Vec<Range<u64>>,
+    file_ranges: Vec<Range<u64>>,
 }
 
-impl SlotIndex {
+impl SlotFileIndex {
     pub(super) fn new() -> Self {
-        Self(vec![SlotParts::default(); SLOT_COUNT.into()])
+        Self(vec![SlotFiles::default(); SLOT_COUNT.into()])
     }
 
-    /// Records that `part` holds a chunk of `slot`. Parts must be added in ascending order.
+    /// Records that backup file number `part` holds a chunk of `slot`. Files must be added in ascending order.
     pub(super) fn add(&mut self, slot: Slot, part: u64, chunk_bytes: u64) {
-        let SlotParts { bytes, part_ranges } = &mut self.0[slot.position()];
+        let SlotFiles { bytes, file_ranges: part_ranges } = &mut self.0[slot.position()];
         *bytes += chunk_bytes;
         push_merged_range(part_ranges, part..part + 1);
-        if part_ranges.len() > PART_RANGES_MAX {
+        if part_ranges.len() > FILE_RANGES_PER_SLOT_MAX {
             let nearest = (1..part_ranges.len())
                 .min_by_key(|&at| part_ranges[at].start - part_ranges[at - 1].end);
             let nearest = nearest.expect("there are several");
@@ -54,16 +54,16 @@ impl SlotIndex {
     }
 
     /// Partitions the slots into batches. Each batch holds at most `bytes_max` bytes, or a single slot.
-    pub(super) fn batches(&self, bytes_max: u64) -> Vec<SlotBatch> {
+    pub(super) fn plan_batches(&self, bytes_max: u64) -> Vec<SlotBatch> {
         let mut copied: Vec<_> =
-            Slot::all().map(|it| (self.0[it.position()].first_part(), it)).collect();
+            Slot::all().map(|it| (self.0[it.position()].first_file_number(), it)).collect();
         copied.cold_sort();
         let plain = self.split_into_batches(copied.iter().map(|it| it.1), bytes_max);
-        // Also try interleaving the slots. In the order of a single-group backup, the target's groups fill one by one.
-        let order =
-            interleaved_buckets().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
+        // Also try interleaving the slots, as a single-group backup's order would fill the target's groups one by one.
+        let order = interleaved_buckets()
+            .flat_map(|at| &copied[at * SLOTS_PER_BUCKET..][..SLOTS_PER_BUCKET]);
         let striped = self.split_into_batches(order.map(|it| it.1), bytes_max);
-        if total_part_reads(&striped) <= total_part_reads(&plain) * 5 / 4 { striped } else { plain }
+        if total_file_reads(&striped) <= total_file_reads(&plain) * 5 / 4 { striped } else { plain }
     }
 
     fn split_into_batches(
@@ -86,33 +86,33 @@ impl SlotIndex {
     }
 
     fn make_batch(&self, slots: Vec<Slot>) -> SlotBatch {
-        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].part_ranges);
-        let (mut all, mut part_ranges): (Vec<_>, _) =
+        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].file_ranges);
+        let (mut all, mut file_ranges): (Vec<_>, _) =
             (all.map(|it| (it.start, it.end)).collect(), Vec::new());
         all.cold_sort();
         for (start, end) in all {
-            push_merged_range(&mut part_ranges, start..end);
+            push_merged_range(&mut file_ranges, start..end);
         }
-        SlotBatch { slots, part_ranges }
+        SlotBatch { slots, file_ranges }
     }
 }
 
-impl SlotParts {
-    /// Returns the number of the first backup part that holds data of the slot.
-    fn first_part(&self) -> u64 {
-        self.part_ranges.first().map_or(0, |run| run.start)
+impl SlotFiles {
+    /// Returns the number of the first backup file that holds data of the slot.
+    fn first_file_number(&self) -> u64 {
+        self.file_ranges.first().map_or(0, |run| run.start)
     }
 }
 
 impl SlotBatch {
-    /// The numbers of the parts to read, in ascending order.
-    pub(super) fn parts(&self) -> impl Iterator<Item = u64> {
-        self.part_ranges.iter().cloned().flatten()
+    /// Returns the numbers of the backup files that must be read for this batch of slots, in ascending order.
+    pub(super) fn file_numbers(&self) -> impl Iterator<Item = u64> {
+        self.file_ranges.iter().cloned().flatten()
     }
 }
 
-pub(super) fn total_part_reads(batches: &[SlotBatch]) -> u64 {
-    batches.iter().flat_map(|it| &it.part_ranges).map(|run| run.end - run.start).sum()
+pub(super) fn total_file_reads(batches: &[SlotBatch]) -> u64 {
+    batches.iter().flat_map(|it| &it.file_ranges).map(|run| run.end - run.start).sum()
 }
 
 /// Appends a range, merging it with the last one if they touch. It must not start before the last one.
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn batches_partition_the_slots_within_the_size_limit() {
-        let (mut index, mut random) = (SlotIndex::new(), fastrand::Rng::with_seed(1));
+        let (mut index, mut random) = (SlotFileIndex::new(), fastrand::Rng::with_seed(1));
         let slots: Vec<_> = Slot::all().step_by(200).collect();
         let pieces: Vec<_> =
             (0..2_000).map(|part| (slots[random.usize(..slots.len())], part)).collect();
@@ -137,9 +137,9 @@ mod tests {
             index.add(slot, part, 1);
         }
         let mut seen = Vec::new();
-        for batch in index.batches(100) {
+        for batch in index.plan_batches(100) {
             let own: Vec<_> = pieces.iter().filter(|it| batch.slots.contains(&it.0)).collect();
-            let parts: Vec<_> = batch.parts().collect();
+            let parts: Vec<_> = batch.file_numbers().collect();
             assert!(own.len() <= 100 && parts.is_sorted_by(|a, b| a < b));
             assert!(own.iter().all(|it| parts.binary_search(&it.1).is_ok()));
             seen.extend(batch.slots);
@@ -150,22 +150,22 @@ mod tests {
 
     #[test]
     fn batching_a_multi_group_backup_reads_each_file_once() {
-        // There are 1,024 groups of 16 slots. At any time, 128 groups each send one slot, spread over 32 files.
-        let mut index = SlotIndex::new();
+        // Model a backup of 1,024 groups of 16 slots. At any time, 128 groups each send one slot, spread over 32 files.
+        let mut index = SlotFileIndex::new();
         for slot in Slot::all() {
             let number = u64::from(slot.number());
             let turn = number % 16 * 8 + number / 16 % 8;
             (0..32).for_each(|part| index.add(slot, turn * 32 + part, 1));
         }
-        let batches = index.batches(256 * 32);
-        assert_eq!((batches.len(), total_part_reads(&batches)), (64, 128 * 32));
+        let batches = index.plan_batches(256 * 32);
+        assert_eq!((batches.len(), total_file_reads(&batches)), (64, 128 * 32));
     }
 
     #[test]
     fn single_group_batches_are_striped_across_slots() {
-        let mut index = SlotIndex::new();
+        let mut index = SlotFileIndex::new();
         Slot::all().for_each(|slot| index.add(slot, slot.number().into(), 1));
-        let first = index.batches(4_096).remove(0);
+        let first = index.plan_batches(4_096).remove(0);
         assert_eq!(first.slots.iter().filter(|it| it.number() < 4_096).count(), 1_024);
     }
 }

@@ -13,24 +13,25 @@ use sunstar_remote::admin_request::PollTimer;
 use sunstar_remote::master::MasterClient;
 
 use super::progress::{format_size, log};
-use super::slot_assignment::{self, Capacities, SlotOwner};
+use super::slot_assignment::{self, NodeCapacities, SlotOwner};
 
 /// How long to wait for newly started nodes to report their memory limits.
 const MEMORY_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Eviction starts 1/N below a node's `--memory`, where N is this value.
+/// A node starts evicting keys when its free memory falls to `--memory` divided by this value.
 const EVICTION_MARGIN_DIVISOR: u64 = 16;
 
-/// 1/N of an eviction limit is reserved for sessions and the shard master's state, where N is this value.
+/// The eviction memory limit divided by this is reserved for sessions and the shard master's state.
 const MEMORY_RESERVE_DIVISOR: u64 = 128;
 
-/// A backup may exceed an eviction limit by the limit divided by this, as a full cache is at or just above it.
+/// A backup may exceed the eviction memory limit by that limit divided by this, because the data of a full cache is at
+/// or just above the limit.
 const CACHE_OVERSHOOT_DIVISOR: u64 = 8;
 
 /// The cluster's settings during the restore, and after the backup's settings have been applied.
 pub(super) struct MemorySettings {
     current_settings: ClusterSettings,
-    after_restore: ClusterSettings,
+    restored_settings: ClusterSettings,
 }
 
 impl MemorySettings {
@@ -43,16 +44,16 @@ impl MemorySettings {
         let (mut current_settings, stored) =
             (ClusterSettings::default(), master.users_and_settings()?.settings);
         stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
-        let mut after_restore = current_settings.clone();
+        let mut restored_settings = current_settings.clone();
         let from_backup = metadata.and_then(|it| it.settings.as_ref());
         let from_backup =
             from_backup.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
         for (name, value) in from_backup.into_iter().flatten() {
             if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
-                after_restore.set(name, value);
+                restored_settings.set(name, value);
             }
         }
-        Ok(Self { current_settings, after_restore })
+        Ok(Self { current_settings, restored_settings })
     }
 
     /// Whether the cluster evicts keys now.
@@ -65,8 +66,8 @@ impl MemorySettings {
         Eviction::of(&self.current_settings).is_some_and(|it| it.policy.is_volatile)
     }
 
-    /// Checks that a node with `memory` can hold `needed` bytes, or nearly all if it is a cache. `unevictable` bytes
-    /// cannot be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
+    /// Checks that a node with `memory` can hold `needed` bytes, or nearly that many if it evicts keys. `unevictable`
+    /// bytes cannot be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
     fn check_node(
         &self,
         node: NodeId,
@@ -86,7 +87,8 @@ impl MemorySettings {
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
-        let exceeded_limit = |settings| effective_limit(settings, memory).filter(|&it| it < needed);
+        let exceeded_limit =
+            |settings| effective_memory_limit(settings, memory).filter(|&it| it < needed);
         let mut warning = None;
         if let Some(capacity) = exceeded_limit(&self.current_settings) {
             let excess = excess("where `maxmemory` and its policy leave", capacity);
@@ -96,9 +98,9 @@ impl MemorySettings {
             warning = Some(format!("{excess}: some keys may be evicted"));
         }
         let may_evict = warning.is_some();
-        if let Some(capacity) = exceeded_limit(&self.after_restore) {
+        if let Some(capacity) = exceeded_limit(&self.restored_settings) {
             let excess = excess("where its own `maxmemory` and policy leave", capacity);
-            let evicts = Eviction::of(&self.after_restore).is_some();
+            let evicts = Eviction::of(&self.restored_settings).is_some();
             if evicts && is_large(capacity) {
                 let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
                 return refuse(excess, remedy);
@@ -123,7 +125,7 @@ fn format_sizes(one: u64, other: u64) -> [String; 2] {
 }
 
 /// Returns the usage in bytes at which `settings` make a node evict keys or reject writes, if they set a limit.
-fn effective_limit(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
+fn effective_memory_limit(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
     if Eviction::of(settings).is_none() {
         return maxmemory(settings);
     }
@@ -141,12 +143,12 @@ pub(super) struct CapacityCheck<'a> {
     limits: &'a MemorySettings,
     /// Each node with its `--memory`, if that is known.
     node_memory: Vec<(NodeId, Option<u64>)>,
-    /// The name of the cluster's slot layout before the restore.
-    pub(super) slot_layout: String,
+    /// The name of the `Layout` by which the cluster distributed its slots over groups before the restore.
+    pub(super) initial_layout: String,
 }
 
 impl<'a> CapacityCheck<'a> {
-    pub(super) fn read(
+    pub(super) fn from_cluster(
         master: &MasterClient,
         slot_bytes: &'a [u64],
         unevictable_bytes: &'a [u64],
@@ -159,8 +161,9 @@ impl<'a> CapacityCheck<'a> {
                 ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
             let memory_of = |node| memory_limit(node, &status, &overview);
             let node_memory = nodes.iter().map(|it| (it.node, memory_of(it.node))).collect();
-            let slot_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
-            let capacity = Self { slot_bytes, unevictable_bytes, limits, node_memory, slot_layout };
+            let initial_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
+            let capacity =
+                Self { slot_bytes, unevictable_bytes, limits, node_memory, initial_layout };
             let capacities = capacity.node_capacities();
             let is_small = capacities.values().min().is_some_and(|&bytes| total < bytes / 2);
             if capacities.len() == nodes.len() || is_small || !timer.wait() {
@@ -170,10 +173,10 @@ impl<'a> CapacityCheck<'a> {
     }
 
     /// Returns how many bytes each node can hold both during and after the restore. Omits nodes of unknown memory.
-    pub(super) fn node_capacities(&self) -> Capacities {
+    pub(super) fn node_capacities(&self) -> NodeCapacities {
         let least = |&(node, memory): &(NodeId, Option<u64>)| {
-            let limits = [&self.limits.current_settings, &self.limits.after_restore]
-                .map(|it| effective_limit(it, memory));
+            let limits = [&self.limits.current_settings, &self.limits.restored_settings]
+                .map(|it| effective_memory_limit(it, memory));
             Some((node, limits.into_iter().flatten().fold(memory?, u64::min)))
         };
         self.node_memory.iter().filter_map(least).collect()
@@ -185,7 +188,7 @@ impl<'a> CapacityCheck<'a> {
 
     /// Checks that the backup fits with the current shard map. Returns whether keys may be evicted during the restore.
     pub(super) fn check(&self, master: &MasterClient) -> Result<bool, Failure> {
-        self.check_assignment(&slot_assignment::current_owners(&master.placement()?), log)
+        self.check_assignment(&slot_assignment::current_slot_owners(&master.placement()?), log)
     }
 
     fn check_assignment(&self, owners: &[SlotOwner], note: fn(&str)) -> Result<bool, Failure> {
@@ -204,7 +207,8 @@ impl<'a> CapacityCheck<'a> {
     }
 }
 
-/// Returns the memory limit of `node`. Also reads `status`, because `overview` lacks a node until its first sample.
+/// Returns the memory limit of `node`. Also reads `status`, because `overview` omits a node whose load has not been
+/// sampled yet.
 fn memory_limit(node: NodeId, status: &Value, overview: &Value) -> Option<u64> {
     let rows = overview["nodes"].as_array().into_iter().flatten();
     let reports = rows.map(|row| (&row["node"], &row["load"])).chain([(&status["node"], status)]);

@@ -29,7 +29,7 @@ fn create_file_with(
     match publish(staged.into_temp_path(), &path) {
         Ok(()) => {}
         Err(_) if fs::exists(&path)? => {}
-        // The file system supports only a plain rename. Two commands that write the same part concurrently could
+        // The file system supports only a plain rename. Two commands that write the same backup file concurrently could
         // overwrite each other, which the checksum chain detects when the backup is read.
         Err(failed) => failed.path.persist(&path)?,
     }

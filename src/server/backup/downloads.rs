@@ -1,39 +1,40 @@
-//! Reads and decompresses parts in several threads, ahead of their use. That hides an object store's latency.
+//! Reads and decompresses backup files ahead of their use in several threads, to hide an object store's latency.
 
 use std::collections::VecDeque;
 use std::thread;
 
-use sunstar_backup::{Damage, decompress_file};
+use sunstar_backup::{FileError, decompress_file};
 
 use super::store::Store;
 use super::store_retry::StoreError;
 
 /// The number of backup parts that are read concurrently.
-pub(super) const READ_AHEAD_PARTS: usize = 8;
+pub(super) const READ_AHEAD_FILES: usize = 8;
 
 /// A downloaded backup file: its stored size and its decompressed content.
 pub(super) struct Download {
     pub(super) file_bytes: u64,
-    pub(super) part: Result<Vec<u8>, Damage>,
+    pub(super) content: Result<Vec<u8>, FileError>,
 }
 
-/// Downloads the parts in `numbers`, and yields each with its number, in order.
-pub(super) fn download_parts(
+/// Downloads the backup files with the given `numbers`, and yields each with its number, in order.
+pub(super) fn download_files(
     store: &Store,
     numbers: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = (Result<Download, StoreError>, u64)> {
     let mut reads = numbers.fuse().map(|number| {
         let store = store.clone();
         let read = move || {
-            store
-                .read(number)
-                .map(|file| Download { file_bytes: file.len() as u64, part: decompress_file(file) })
+            store.read(number).map(|file| Download {
+                file_bytes: file.len() as u64,
+                content: decompress_file(file),
+            })
         };
         (thread::Builder::new().name("backup-download".to_owned()).spawn(read), number)
     });
     let mut in_flight = VecDeque::new();
     std::iter::from_fn(move || {
-        let free = READ_AHEAD_PARTS - in_flight.len();
+        let free = READ_AHEAD_FILES - in_flight.len();
         in_flight.extend(reads.by_ref().take(free));
         let (read, number) = in_flight.pop_front()?;
         let read =

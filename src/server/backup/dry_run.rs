@@ -10,7 +10,7 @@ use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotExport}
 const LOAD_CHUNK_BYTES: usize = 512 << 10;
 
 pub(super) struct DryRun {
-    /// The state machine, which is emptied after each slot.
+    /// A local state machine into which each slot is test-loaded, and then discarded again.
     state_machine: Machine,
     now: WallTime,
 }
@@ -39,18 +39,18 @@ impl DryRun {
             return Ok(SlotUsage::default());
         }
         let slot = content.slot();
-        // At this cluster version an empty key would load, but no client could access it.
+        // Reject an empty key name if the cluster version predates support for it: it would load, but be inaccessible.
         if !self.state_machine.rules().has_long_values() && has_empty_key(content) {
             return Err(self.rejection_error(slot, "a key is empty"));
         }
-        for (call, _) in load_commands(export, date_ahead) {
+        for (call, _) in loadslot_commands(export, date_ahead) {
             self.execute(slot, &call).map_err(|cause| self.rejection_error(slot, &cause))?;
         }
-        // Each log entry removes only some expired keys, so repeat until memory stops shrinking.
+        // Applying a log entry removes only some expired keys, so apply empty entries until memory stops shrinking.
         let mut bytes = u64::MAX;
         while self.state_machine.bytes() < bytes {
             bytes = self.state_machine.bytes();
-            self.begin_entry();
+            self.begin_log_entry();
         }
         let key_count = self.state_machine.key_count();
         self.state_machine.discard_slot(slot);
@@ -59,7 +59,7 @@ impl DryRun {
     }
 
     fn execute(&mut self, slot: Slot, call: &[u8]) -> Result<(), String> {
-        let (index, sequence) = (self.begin_entry(), Sequence(1));
+        let (index, sequence) = (self.begin_log_entry(), Sequence(1));
         let session = self.state_machine.open_session(0).expect("it is the only one");
         let command = Command { sequence, operation: Operation::Call { slot, call } };
         let mut batch =
@@ -73,7 +73,7 @@ impl DryRun {
         }
     }
 
-    fn begin_entry(&mut self) -> Index {
+    fn begin_log_entry(&mut self) -> Index {
         let index = self.state_machine.applied().0.next();
         self.state_machine.begin_entry(index, Term(1), self.now);
         index
@@ -95,8 +95,8 @@ impl DryRun {
     }
 }
 
-/// Returns the `LOADSLOT` commands that replace a slot, in order, each with a flag that marks the last.
-pub(super) fn load_commands(
+/// Returns the internal `LOADSLOT` commands that replace a slot's data, in order, each with an "is last" flag.
+pub(super) fn loadslot_commands(
     export: &SlotExport,
     date_ahead: i64,
 ) -> impl Iterator<Item = (Vec<u8>, bool)> {

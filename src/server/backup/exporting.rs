@@ -30,8 +30,8 @@ use super::spool::Spool;
 use super::spooler::spool_from_cluster;
 use super::summary::{Summary, print_result};
 
-/// How long an export for `SYNC` may go without progress before it fails.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the RDB export that answers a client's `SYNC` may go without progress before it fails.
+const SYNC_EXPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Compatibility options that determine which servers can load the RDB file.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ pub fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
     let path: &PathBuf = matches.get_one("file").expect("required");
     let name = path.display();
-    // The final rename would replace a pipe or device instead of writing to it.
+    // Accept only a regular file, because the export's final rename would replace a pipe or device, not write to it.
     if path == Path::new("-") || path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return Err(Failure::usage(format!("{name} is not a regular file; name one")));
     }
@@ -103,8 +103,11 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// If the file cannot be produced.
 pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
     let make = || {
-        let (spool, point) =
-            spool_from_cluster(LinkPool::from_source(source), RateLimit::Unlimited, SYNC_TIMEOUT)?;
+        let (spool, point) = spool_from_cluster(
+            LinkPool::for_own_cluster(source),
+            RateLimit::Unlimited,
+            SYNC_EXPORT_TIMEOUT,
+        )?;
         let file = tempfile::tempfile().map_err(tmpdir_error)?;
         let dialect =
             RdbDialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
@@ -131,7 +134,7 @@ fn write_rdb(
         }
     };
     spool.stream_slots(|slot, round| {
-        // The first slot holds the function libraries, which determine the version in the RDB header.
+        // Create the writer only at the first slot, whose function libraries determine the RDB header's version.
         let writer = writer.get_or_insert_with(|| {
             let libraries = round.records().libraries().into_iter().filter(|_| has_functions);
             Writer::with_libraries(file, libraries)
@@ -149,7 +152,7 @@ fn write_rdb(
     Ok(totals)
 }
 
-/// Spools a consistent snapshot from the `--backup` location, or else from the running cluster.
+/// Copies a consistent snapshot to a temporary file, from the `--backup` location or else the running cluster.
 fn spool_snapshot(
     matches: &ArgMatches,
 ) -> Result<(Spool, RestorePoint, Option<SelectedBackup>), Failure> {
@@ -161,7 +164,7 @@ fn spool_snapshot(
         return Ok((spool, point, None));
     };
     let store = arguments::open_store(matches, location)?;
-    // The RDB file is written in slot order, so all slots must be unpacked at once.
+    // The RDB file is written in slot order, so the temporary file must hold all of the backup's slots at once.
     let (backup, origin) =
         selection::select_backup(matches, &store, BackupFilter::default(), Some(u64::MAX))?;
     Ok((backup.scratch.into_spool(), backup.restore_point, Some(origin)))

@@ -34,7 +34,7 @@ use super::progress::now;
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for one reply while a group reports being busy. After that, the caller's timeout applies.
-const BUSY_WAIT_MAX: Duration = Duration::from_secs(10);
+const BUSY_GROUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The interval at which the background thread resends its requests.
 const RESEND_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,7 +53,7 @@ pub(super) struct LinkPool {
     connections: BTreeMap<(NodeId, CoreId), Link>,
     /// The index in `addresses` (modulo its length) of the node from which the shard map is fetched.
     map_source_index: usize,
-    /// The ID of the last request. IDs are never reused, and 0 is reserved for busy notices.
+    /// The ID of the last request. IDs are never reused, and 0 is reserved for a group's "still busy" messages.
     last_request_id: u64,
     /// The credentials, the TLS settings, and the ID of the cluster that every connection must reach.
     auth_and_tls: Access,
@@ -73,8 +73,9 @@ impl LinkPool {
         Ok(Self { addresses, auth_and_tls, ..Self::default() })
     }
 
-    /// Creates a node's pool for its own cluster. Takes credentials and TLS from `source`, as they can be reloaded.
-    pub(super) fn from_source(source: &BackupSource) -> Self {
+    /// Creates the pool with which a node backs up its own cluster. `source` has the current, reloadable credentials
+    /// and TLS.
+    pub(super) fn for_own_cluster(source: &BackupSource) -> Self {
         let mut auth_and_tls = Access::default().with_cluster(source.cluster);
         (auth_and_tls.credentials, auth_and_tls.tls) =
             (Some(source.credentials.clone()), source.tls.clone());
@@ -148,8 +149,8 @@ impl LinkPool {
             .collect()
     }
 
-    /// Implements [`BackupIo::repeat`](sunstar_backup::BackupIo::repeat): resends requests on a thread with its own
-    /// connections, as I/O blocks.
+    /// Implements [`BackupIo::repeat`](sunstar_backup::BackupIo::repeat): keeps resending `requests` from a thread with
+    /// its own connections, because the calling thread blocks on I/O.
     pub(super) fn keep_resending(&mut self, requests: &[(Replica, Request)], limit: Micros) {
         if let Some((stop, handle)) = self.resend_thread.take() {
             drop(stop);
@@ -164,7 +165,7 @@ impl LinkPool {
             let mut links = Self { addresses, auth_and_tls, ..Self::default() };
             links.resend_until_stopped(&requests, Duration::from_micros(limit.0), &stopped);
         };
-        // A spawn failure is ignored: at worst, this attempt at a consistent snapshot fails.
+        // Ignore a failure to spawn the resend thread: at worst, this attempt at a consistent snapshot fails.
         let handle = thread::Builder::new().name("backup-pause".to_owned()).spawn(work);
         self.resend_thread = handle.ok().map(|handle| (stop, handle));
     }
@@ -191,7 +192,7 @@ impl LinkPool {
                 break;
             }
         }
-        // Wait for delivery, so that no resent request arrives after the caller's next requests.
+        // Wait until the resent requests are delivered, so that none arrives after the backup's next requests.
         self.for_each_link(&mut failures, Link::wait_for_delivery);
     }
 
@@ -264,7 +265,7 @@ impl Link {
         let credentials = access.credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, send_buffer: Vec::new(), in_flight: BTreeSet::new() };
         ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
-            .encode_with(credentials, &mut link.send_buffer);
+            .encode_with_credentials(credentials, &mut link.send_buffer);
         link.flush()?;
         let hello = link.receive(ClientHelloReply::parse)?;
         Ok((link, hello))
@@ -313,7 +314,7 @@ impl Link {
         loop {
             match scan_frame(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
                 FrameScan::Frame(frame) if is_busy_notice(&frame) => {
-                    if started.elapsed() >= BUSY_WAIT_MAX {
+                    if started.elapsed() >= BUSY_GROUP_WAIT_MAX {
                         return Err(io::Error::other("a group is busy with a long command"));
                     }
                     buffer = AlignedBuf::new();

@@ -1,4 +1,4 @@
-//! Lists a schedule's backups from its location alone, for when the cluster and its list are gone.
+//! Lists scheduled backups directly from their storage, for when the cluster and its backup list are lost.
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
@@ -10,12 +10,12 @@ use super::progress::format_size;
 use super::summary::Summary;
 use super::{arguments, reading};
 
-/// Lists a schedule's backups. Reads only the first part of each, so a listed backup may be unfinished or damaged.
+/// Lists the scheduled backups at a location. Reads only each one's first file, so some may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let listing = store.list()?;
     if listing.backups.is_empty() {
-        return Err(Failure::general(if listing.expected_parts > 0 {
+        return Err(Failure::general(if listing.expected_files > 0 {
             format!("{store} is a single backup; `sunstar inspect backup` shows it")
         } else {
             format!("{store} holds no backups of a schedule; check the location")

@@ -16,7 +16,7 @@ const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
-/// Prints progress to standard error, once the work has taken a while.
+/// Prints progress lines to standard error, at most one per `PRINT_INTERVAL` and none during the first.
 pub(super) struct ProgressPrinter(Instant);
 
 impl ProgressPrinter {

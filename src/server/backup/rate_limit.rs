@@ -6,15 +6,15 @@ use std::time::Duration;
 use sunstar_backup::{FETCH_BYTES_MAX, Progress};
 
 /// The default limit, in bytes per second per node. It is per node because clients are affected only by their node.
-const DEFAULT_NODE_RATE: u64 = 32 << 20;
+const DEFAULT_NODE_BYTES_PER_S: u64 = 32 << 20;
 
-/// The approximate number of fetch rounds per second under a total rate limit, which keeps each burst short.
+/// About how many times per second a backup under a total rate limit fetches data. Small fetches smooth the load.
 const FETCHES_PER_SECOND: u64 = 16;
 
-/// The rate limit on copying whole slots.
+/// The limit, in bytes per second, at which a backup copies whole slots from the nodes.
 #[derive(Clone, Copy)]
 pub(super) enum RateLimit {
-    /// Limits each node to [`DEFAULT_NODE_RATE`] bytes per second.
+    /// Limits each node to [`DEFAULT_NODE_BYTES_PER_S`] bytes per second.
     PerNode,
     /// Bytes per second from all nodes together.
     Total(NonZeroU64),
@@ -28,15 +28,17 @@ impl RateLimit {
     }
 
     /// Returns the maximum number of bytes to request from all nodes together in one fetch round.
-    pub(super) fn exchange_bytes_max(self) -> usize {
+    pub(super) fn bytes_per_fetch_max(self) -> usize {
         let Self::Total(rate) = self else { return usize::MAX };
         usize::try_from(rate.get() / FETCHES_PER_SECOND).unwrap_or(usize::MAX).max(FETCH_BYTES_MAX)
     }
 
     /// Returns how long the transfer in `progress` must take to stay within the rate limit.
-    pub(super) fn min_duration(self, progress: Progress) -> Duration {
+    pub(super) fn min_transfer_time(self, progress: Progress) -> Duration {
         Duration::from_micros(match self {
-            Self::PerNode => progress.busiest_node_bytes as u64 * 1_000_000 / DEFAULT_NODE_RATE,
+            Self::PerNode => {
+                progress.busiest_node_bytes as u64 * 1_000_000 / DEFAULT_NODE_BYTES_PER_S
+            }
             Self::Total(rate) => progress.full_copy_bytes as u64 * 1_000_000 / rate,
             Self::Unlimited => 0,
         })
@@ -55,7 +57,7 @@ mod tests {
             busiest_node_bytes: 32 << 20,
         };
         let rates = [None, Some(32 << 20), Some(0)].map(RateLimit::parse);
-        assert_eq!(rates.map(|it| it.min_duration(progress).as_secs()), [1, 30, 0]);
-        assert_eq!(rates.map(RateLimit::exchange_bytes_max), [usize::MAX, 2 << 20, usize::MAX]);
+        assert_eq!(rates.map(|it| it.min_transfer_time(progress).as_secs()), [1, 30, 0]);
+        assert_eq!(rates.map(RateLimit::bytes_per_fetch_max), [usize::MAX, 2 << 20, usize::MAX]);
     }
 }

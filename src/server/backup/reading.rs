@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use sunstar_admin::UsersAndSettings;
-use sunstar_backup::{BackupFile, BackupIds, Damage, RestorePoint, Verifier, decompress_file};
+use sunstar_backup::{BackupFile, BackupIds, FileError, RestorePoint, Verifier, decompress_file};
 use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 use sunstar_placement::{BackupName, StoredBackup};
 
-use super::downloads::{Download, READ_AHEAD_PARTS, download_parts};
+use super::downloads::{Download, READ_AHEAD_FILES, download_files};
 use super::progress::{ProgressPrinter, format_size, format_time, log};
 use super::scratch::ScratchSpace;
 use super::store::{RETRY_HINT, Store};
@@ -20,13 +20,13 @@ use super::store_retry::{ErrorKind, StoreError};
 use super::summary::describe;
 
 /// Warn if the restore point is this much older than the requested time. A healthy `--follow` has shorter gaps.
-const GAP_WARNING_THRESHOLD: Duration = Duration::from_secs(5);
+const POINT_AGE_WARN_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The warning for a snapshot taken while a restore was running, which releases before 0.1.5 allowed.
 const MID_RESTORE_WARNING: &str = "was taken during a restore, and may lack keys";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Selector {
+pub(super) enum RestorePointSelector {
     Newest,
     Number(u64),
     /// The last restore point at or before this time.
@@ -35,14 +35,14 @@ pub(super) enum Selector {
 
 /// Verifies all parts of a backup so that it can be continued. Returns `None` if there are no parts.
 pub(super) fn verify_for_resume(store: &Store) -> Result<Option<Verifier>, Failure> {
-    let (chain, bytes) = read_parts(store, |_| Ok(true))?;
+    let (chain, bytes) = read_backup_files(store, |_| Ok(true))?;
     Ok((bytes > 0).then_some(chain))
 }
 
-/// Reads the backup ID and cluster ID of each scheduled backup from its first part, which holds nothing else.
+/// Reads the backup ID and cluster ID of each scheduled backup from its first file, which holds nothing else.
 pub(super) fn read_ids(store: &Store, runs: &[&BackupName]) -> Result<Vec<StoredBackup>, Failure> {
     let mut identified = Vec::new();
-    for batch in runs.chunks(READ_AHEAD_PARTS) {
+    for batch in runs.chunks(READ_AHEAD_FILES) {
         thread::scope(|scope| {
             let stores = batch.iter().map(|run| store.for_backup(run));
             let reads: Vec<_> =
@@ -59,7 +59,7 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
     let mut chain = Verifier::default();
     let is_known = match run.read(0) {
         Ok(file) => decompress_file(file).is_ok_and(|part| chain.read(&part).is_ok()),
-        Err(error) if error.is_transient() => return Err(outage_error(&error)),
+        Err(error) if error.is_transient() => return Err(store_outage_error(&error)),
         // An unreadable old backup, as in an archive tier, must not prevent the restore of a newer one.
         Err(error) => {
             log(&format!("warning: a backup's cluster is unknown: {}", error.cause));
@@ -78,24 +78,24 @@ pub(super) enum BackupValidity {
     Invalid(String),
 }
 
-/// Verifies every part's checksum, order and slot hashes. A store failure returns `Err`, rather than `Invalid`.
+/// Verifies every file's checksum, order and slot hashes. A store failure returns `Err`, rather than `Invalid`.
 pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     let (mut chain, mut last) = (Verifier::default(), None);
     let listing = store.list()?;
     // A "not found" error counts as damage only if the store's listing also lacks a backup file.
     let is_damage = |kind| {
         kind == ErrorKind::Damaged
-            || kind == ErrorKind::Missing && listing.found_parts < listing.expected_parts
+            || kind == ErrorKind::Missing && listing.found_files < listing.expected_files
     };
-    for (download, number) in download_parts(store, 0..listing.expected_parts) {
+    for (download, number) in download_files(store, 0..listing.expected_files) {
         let part = match download {
-            Err(error) if !is_damage(error.kind) => return Err(outage_error(&error)),
+            Err(error) if !is_damage(error.kind) => return Err(store_outage_error(&error)),
             Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
-            Ok(download) => download.part,
+            Ok(download) => download.content,
         };
         match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
             Ok((point, is_restoring)) => last = point.map(|it| (it.time, is_restoring)).or(last),
-            Err(damage @ Damage::UnknownFormat(_)) => {
+            Err(damage @ FileError::UnknownFormat(_)) => {
                 let cause = damage_message(store, number, &damage);
                 return Err(Failure::general(format!("{cause}; use a newer release")));
             }
@@ -111,38 +111,38 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     })
 }
 
-fn outage_error(error: &StoreError) -> Failure {
+fn store_outage_error(error: &StoreError) -> Failure {
     Failure::general(format!("{}; {RETRY_HINT}", error.cause))
 }
 
-fn damage_message(store: &Store, number: u64, damage: &Damage) -> String {
+fn damage_message(store: &Store, number: u64, damage: &FileError) -> String {
     format!("{} is damaged: {damage}", store.full_path(number))
 }
 
-/// Calls `visit` on each part in order until it returns false. Returns the verifier's state and the bytes read.
-fn read_parts(
+/// Calls `visit` on each backup file in order until it returns false. Returns the verifier and the bytes read.
+fn read_backup_files(
     store: &Store,
     mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
 ) -> Result<(Verifier, u64), Failure> {
-    let count = store.list()?.expected_parts;
+    let count = store.list()?.expected_files;
     let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, ProgressPrinter::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
-    for (download, number) in download_parts(store, 0..count) {
+    for (download, number) in download_files(store, 0..count) {
         let refuse = |cause| Failure::general(format!("{cause}; {remedy}"));
-        let Download { file_bytes, part } = download.map_err(|error| {
-            if error.is_transient() { outage_error(&error) } else { refuse(error.cause) }
+        let Download { file_bytes, content } = download.map_err(|error| {
+            if error.is_transient() { store_outage_error(&error) } else { refuse(error.cause) }
         })?;
         let damaged = |damage| refuse(damage_message(store, number, &damage));
         total += file_bytes;
-        let bytes = part.map_err(damaged)?;
-        let part = chain.read(&bytes).map_err(damaged)?;
-        if let Some(point) = &part.restore_point {
+        let bytes = content.map_err(damaged)?;
+        let content = chain.read(&bytes).map_err(damaged)?;
+        if let Some(point) = &content.restore_point {
             remedy =
                 format!("{} can still be restored, with --cut {}", describe(point), point.number);
         }
         ticker
             .print_if_due(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
-        if !visit(part)? {
+        if !visit(content)? {
             break;
         }
     }
@@ -159,7 +159,7 @@ pub(super) struct VerifiedBackup {
     /// The users and settings as of the restore point, if the backup has them.
     pub(super) metadata: Option<UsersAndSettings>,
     /// A warning if the restore point does not reflect the state at the requested time.
-    pub(super) warning: Option<String>,
+    pub(super) time_warning: Option<String>,
     pub(super) scratch: ScratchSpace,
 }
 
@@ -167,7 +167,7 @@ impl VerifiedBackup {
     /// Reads and verifies a backup up to the chosen restore point. For `scratch_max`, see [`ScratchSpace::new`].
     pub(super) fn read(
         store: &Store,
-        choice: Selector,
+        choice: RestorePointSelector,
         scratch_max: Option<u64>,
     ) -> Result<Self, Failure> {
         let mut scratch = ScratchSpace::new(store, scratch_max)?;
@@ -175,7 +175,7 @@ impl VerifiedBackup {
         let (mut metadata, mut newer) = (None, None);
         // The number of the last restore point that was not taken while a restore was running.
         let mut whole = None;
-        let (chain, bytes_read) = read_parts(store, |part| {
+        let (chain, bytes_read) = read_backup_files(store, |part| {
             if let Some(json) = part.settings {
                 let damaged =
                     |error| Failure::general(format!("the users in {store} are damaged: {error}"));
@@ -183,23 +183,25 @@ impl VerifiedBackup {
             }
             scratch.push(&part)?;
             let Some(point) = part.restore_point else { return Ok(true) };
-            if matches!(choice, Selector::At(time) if time < point.time) {
+            if matches!(choice, RestorePointSelector::At(time) if time < point.time) {
                 too_late = Some(point.time);
                 return Ok(false);
             }
-            scratch.commit();
+            scratch.mark_restore_point();
             if !part.is_restoring {
                 whole = Some(point.number);
             }
             metadata = newer.take().or(metadata.take());
             restore_times.push(point.time);
-            Ok(choice != Selector::Number(chosen.insert(point).number))
+            Ok(choice != RestorePointSelector::Number(chosen.insert(point).number))
         })?;
         let problem = match (chosen, choice, too_late) {
-            (Some(point), Selector::Number(number), _) if point.number != number => {
+            (Some(point), RestorePointSelector::Number(number), _) if point.number != number => {
                 format!("has no cut {number}; its last is {}", describe(&point))
             }
-            (Some(point), Selector::Newest | Selector::At(_), _) if whole != Some(point.number) => {
+            (Some(point), RestorePointSelector::Newest | RestorePointSelector::At(_), _)
+                if whole != Some(point.number) =>
+            {
                 let earlier =
                     whole.map_or("an earlier backup".to_owned(), |it| format!("--cut {it}"));
                 format!(
@@ -211,7 +213,7 @@ impl VerifiedBackup {
             (Some(point), ..) => {
                 let partial = (whole != Some(point.number))
                     .then(|| format!("{} {MID_RESTORE_WARNING}", describe(&point)));
-                let warning = partial.or_else(|| gap_warning(choice, &point, too_late));
+                let warning = partial.or_else(|| uncovered_time_warning(choice, &point, too_late));
                 if let Some(warning) = &warning {
                     log(&format!("warning: {warning}"));
                 }
@@ -222,7 +224,7 @@ impl VerifiedBackup {
                     restore_times,
                     bytes_read,
                     metadata,
-                    warning,
+                    time_warning: warning,
                     scratch,
                 });
             }
@@ -259,12 +261,16 @@ impl VerifiedBackup {
 }
 
 /// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
-fn gap_warning(choice: Selector, point: &RestorePoint, next: Option<WallTime>) -> Option<String> {
-    let Selector::At(requested) = choice else { return None };
+fn uncovered_time_warning(
+    choice: RestorePointSelector,
+    point: &RestorePoint,
+    next: Option<WallTime>,
+) -> Option<String> {
+    let RestorePointSelector::At(requested) = choice else { return None };
     let behind = Duration::from_micros(requested.0 - point.time.0);
     let place = match next {
         None if !behind.is_zero() => "after the last cut of the backup".to_owned(),
-        Some(next) if behind > GAP_WARNING_THRESHOLD => {
+        Some(next) if behind > POINT_AGE_WARN_THRESHOLD => {
             format!("in a gap of the backup, until {}", format_time(next))
         }
         _ => return None,

@@ -24,7 +24,7 @@ pub(super) struct BackupReporter {
 /// Reports new restore points on a thread, so that a shard master election does not stall the backup.
 pub(super) struct BackgroundReporter {
     report_sender: SyncSender<(RestorePoint, u64)>,
-    /// Receives the cluster's users and settings, which are fetched after each report.
+    /// Receives the cluster's users and settings, which the thread fetches after it reports each restore point.
     users_and_settings: Receiver<UsersAndSettings>,
     thread: JoinHandle<()>,
     last_report_at: Option<Instant>,
@@ -83,7 +83,7 @@ impl BackgroundReporter {
         self.users_and_settings.try_iter().last()
     }
 
-    /// Waits for the thread to exit, so that no report is sent afterwards.
+    /// Waits for the reporting thread to exit, so that no restore point is reported to the cluster afterwards.
     pub(super) fn finish(self) {
         drop(self.report_sender);
         self.thread.join().expect("noting does not panic");

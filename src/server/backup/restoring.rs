@@ -24,7 +24,7 @@ use super::capacity::{CapacityCheck, MemorySettings};
 use super::dry_run::{self, DryRun};
 use super::link_pool::LinkPool;
 use super::progress::{backoff, now, sleep_until, wall_time};
-use super::reading::{Selector, VerifiedBackup};
+use super::reading::{RestorePointSelector, VerifiedBackup};
 use super::summary::{Summary, describe};
 use super::{arguments, selection, spreading, users_and_settings};
 
@@ -37,7 +37,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// How long a new cluster may take to reach the newest cluster version.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The minimum delay before retrying `SLOTHASH` on all slots.
+/// The minimum delay before retrying to read every slot's content hash (`SLOTHASH`) from the target cluster.
 const SCAN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long an emptied cluster may still report that its memory is full.
@@ -49,9 +49,9 @@ const TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let (master, replaces) = (MasterClient::from_args(matches), matches.get_flag("replace"));
-    // Reading the backup may take a long time, so the cluster is checked both before and after.
+    // Check the target cluster both before and after reading the backup, because reading may take a long time.
     let (version, query) = {
-        let mut target = TargetCluster::scan_slots(&master)?;
+        let mut target = TargetCluster::fetch_slot_states(&master)?;
         if !replaces {
             target.check_empty_or_resuming(None)?;
         }
@@ -59,15 +59,15 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
-        selection::select_backup(matches, &store, query, arguments::scratch_max(matches))?;
-    let is_newest =
-        origin.is_scheduled() && arguments::restore_point_choice(matches) == Selector::Newest;
+        selection::select_backup(matches, &store, query, arguments::scratch_bytes_max(matches))?;
+    let is_newest = origin.is_scheduled()
+        && arguments::restore_point_choice(matches) == RestorePointSelector::Newest;
     let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
     let (id, point) =
         (format!("{:016x}{suffix}", backup.identity.backup_id), backup.restore_point.clone());
     let (mut hashes, mut slot_bytes) = (vec![0; SLOT_COUNT.into()], vec![0; SLOT_COUNT.into()]);
     let checked = backup.for_each_slot("checking", |content| {
-        let (slot, export) = (content.slot(), build_export(content, &point, Some(&id)));
+        let (slot, export) = (content.slot(), build_slot_export(content, &point, Some(&id)));
         hashes[slot.position()] = export.content_hash();
         slot_bytes[slot.position()] =
             dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
@@ -76,32 +76,33 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     origin.check_not_empty_if_ambiguous(checked.key_count)?;
     let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
     let unevictable = if limits.evicts_keys() && limits.evicts_only_volatile() {
-        no_ttl_bytes(&mut backup, version)?
+        persistent_bytes_by_slot(&mut backup, version)?
     } else {
         Vec::new()
     };
-    let capacity = CapacityCheck::read(&master, &slot_bytes, &unevictable, &limits)?;
+    let capacity = CapacityCheck::from_cluster(&master, &slot_bytes, &unevictable, &limits)?;
     spreading::spread_slots(&master, &capacity, arguments::timeout_from_args(matches))?;
     let eviction_warned = capacity.check(&master)?;
-    let mut target = TargetCluster { eviction_warned, ..TargetCluster::scan_slots(&master)? };
+    let mut target =
+        TargetCluster { eviction_warned, ..TargetCluster::fetch_slot_states(&master)? };
     if !replaces {
         target.check_empty_or_resuming(Some(&id))?;
     }
     let is_marked = target.clear_stale_slots(&hashes, &point, &id)?;
     let mut is_intact = true;
     let totals = backup.for_each_slot("restoring", |content| {
-        // Check the restore marker key before loading its slot, which rewrites it and would hide a `FLUSHALL`.
+        // Check the restore-in-progress key now: loading its slot rewrites it, which would hide a client's `FLUSHALL`.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
             is_intact = target.has_restore_marker(&id)?;
         }
-        target.load(content, &point, Some(&id))
+        target.load_slot(content, &point, Some(&id))
     });
-    let totals = totals.map_err(add_unfinished_hint)?;
+    let totals = totals.map_err(add_partial_restore_hint)?;
     target.drain_in_flight(0)?;
     let evicted = if eviction_warned || MemorySettings::read(matches, &master, None)?.evicts_keys()
     {
-        let mut rescanned = TargetCluster::scan_slots(&master)?;
-        rescanned.count_evicted(&mut backup, &hashes, &id).map_err(add_unfinished_hint)?
+        let mut rescanned = TargetCluster::fetch_slot_states(&master)?;
+        rescanned.count_evicted(&mut backup, &hashes, &id).map_err(add_partial_restore_hint)?
     } else {
         0
     };
@@ -114,7 +115,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     target.mark_restore_done(&id, is_intact)?;
     let mut json = totals.to_json(&point);
-    json["warning"] = backup.warning.into();
+    json["warning"] = backup.time_warning.into();
     let (users, settings) =
         users_and_settings::restore_users_and_settings(matches, &master, backup.metadata)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
@@ -129,11 +130,14 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// Returns, for each slot, the memory used by keys without a TTL.
-fn no_ttl_bytes(backup: &mut VerifiedBackup, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
+fn persistent_bytes_by_slot(
+    backup: &mut VerifiedBackup,
+    version: ClusterVersion,
+) -> Result<Vec<u64>, Failure> {
     let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + TTL_MAX.0));
     let (point, mut bytes) = (backup.restore_point.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
-        let (slot, export) = (content.slot(), build_export(content, &point, None));
+        let (slot, export) = (content.slot(), build_slot_export(content, &point, None));
         bytes[slot.position()] =
             dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
         Ok(())
@@ -144,8 +148,8 @@ fn no_ttl_bytes(backup: &mut VerifiedBackup, version: ClusterVersion) -> Result<
 struct TargetCluster {
     client: Client,
     /// Each slot's state before the restore, except that the hash is updated as the slot is loaded.
-    slots: Vec<SlotState>,
-    in_flight: VecDeque<PendingLoad>,
+    slot_states: Vec<SlotState>,
+    in_flight: VecDeque<PendingSlotLoad>,
     in_flight_bytes: usize,
     /// Whether the user was warned that keys may be evicted.
     eviction_warned: bool,
@@ -155,16 +159,16 @@ struct TargetCluster {
 struct SlotState {
     hash: u64,
     key_count: u64,
-    /// The slot's current time, in milliseconds.
+    /// The current time in the group that owns the slot, in milliseconds.
     now_ms: u64,
 }
 
 /// An in-flight `LOADSLOT` command.
-struct PendingLoad {
+struct PendingSlotLoad {
     ticket: Ticket,
     slot: Slot,
     bytes: usize,
-    /// The hash that the slot must have afterwards. Set only for the slot's last chunk.
+    /// The content hash that the slot must have once this chunk is loaded. Set only for the slot's last chunk.
     expected_hash: Option<u64>,
     /// The number of keys in the whole slot.
     key_count: u64,
@@ -173,7 +177,7 @@ struct PendingLoad {
 }
 
 impl TargetCluster {
-    fn scan_slots(master: &MasterClient) -> Result<Self, Failure> {
+    fn fetch_slot_states(master: &MasterClient) -> Result<Self, Failure> {
         let (mut client, call) = (LinkPool::new(master)?.connect_client()?, call_of(["SLOTHASH"]));
         let started = now();
         loop {
@@ -183,10 +187,10 @@ impl TargetCluster {
             let states: Vec<_> =
                 tickets.into_iter().map(|it| await_slot_state(&mut client, it)).collect();
             match states.into_iter().collect() {
-                Ok(slots) => {
+                Ok(slot_states) => {
                     return Ok(Self {
                         client,
-                        slots,
+                        slot_states,
                         in_flight: VecDeque::new(),
                         in_flight_bytes: 0,
                         eviction_warned: false,
@@ -204,7 +208,7 @@ impl TargetCluster {
         }
     }
 
-    /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any restore to resume.
+    /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any partly restored backup.
     fn backup_criteria(&mut self) -> Result<BackupFilter, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
@@ -215,7 +219,7 @@ impl TargetCluster {
 
     /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
     fn check_empty_or_resuming(&mut self, id: Option<&str>) -> Result<(), Failure> {
-        let keys: u64 = self.slots.iter().map(|slot| slot.key_count).sum();
+        let keys: u64 = self.slot_states.iter().map(|slot| slot.key_count).sum();
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value;
         let id = id.unwrap_or_default().trim_end_matches(NEWEST_BACKUP_SUFFIX);
         if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
@@ -233,9 +237,9 @@ impl TargetCluster {
         hashes: &[u64],
         id: &str,
     ) -> Result<u64, Failure> {
-        // The restore marker can be evicted too, and must not be counted as a key of the backup.
-        let id = self.client.get(MARKER).map_err(unfinished_error)?.value.map(|_| id);
-        let (slots, point) = (&self.slots, backup.restore_point.clone());
+        // The key that marks the restore as in progress can be evicted too, but must not count as a key of the backup.
+        let id = self.client.get(MARKER).map_err(partial_restore_error)?.value.map(|_| id);
+        let (slots, point) = (&self.slot_states, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
         let date_ms = |slot: Slot| {
             slots[slot.position()].now_ms.saturating_add_signed(point.expiry_offsets.get(slot))
@@ -249,7 +253,7 @@ impl TargetCluster {
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
-                let export = build_export(content, &point, id);
+                let export = build_slot_export(content, &point, id);
                 let left = dry_run.load(content, &export, point.expiry_offsets.get(slot))?;
                 lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
             }
@@ -258,8 +262,8 @@ impl TargetCluster {
         Ok(lost)
     }
 
-    /// Sets the restore marker and empties the slots that do not match `hashes`, so that old keys do not occupy memory
-    /// that the restore needs. Returns whether the marker could be set.
+    /// Sets the restore-in-progress marker key and empties the slots that do not match `hashes`, so that old keys do
+    /// not occupy memory that the restore needs. Returns whether the marker could be set.
     fn clear_stale_slots(
         &mut self,
         hashes: &[u64],
@@ -268,12 +272,12 @@ impl TargetCluster {
     ) -> Result<bool, Failure> {
         let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
         for slot in Slot::all() {
-            if self.slots[slot.position()].hash != hashes[slot.position()] {
+            if self.slot_states[slot.position()].hash != hashes[slot.position()] {
                 let empty = SlotContent::new(slot);
                 let marker = is_marked.then_some(id);
-                self.load(&empty, point, marker)?;
-                // Retry writing the restore marker, or a backup would treat the half-emptied cluster as complete.
-                if !is_marked && self.slots[slot.position()].key_count > 0 {
+                self.load_slot(&empty, point, marker)?;
+                // Retry writing the restore-in-progress key, or a backup would treat the half-emptied cluster as complete.
+                if !is_marked && self.slot_states[slot.position()].key_count > 0 {
                     emptied += 1;
                     if emptied.is_power_of_two() {
                         self.drain_in_flight(0)?;
@@ -293,25 +297,25 @@ impl TargetCluster {
         Ok(true)
     }
 
-    /// Returns whether the restore marker is unchanged. A command that removed or changed it, such as `FLUSHALL`, has
-    /// affected the loaded keys too.
+    /// Returns whether the restore-in-progress marker key is unchanged. A command that removed or changed it, such as
+    /// `FLUSHALL`, has affected the loaded keys too.
     fn has_restore_marker(&mut self, id: &str) -> Result<bool, Failure> {
-        let marker = self.client.get(MARKER).map_err(unfinished_error)?.value;
+        let marker = self.client.get(MARKER).map_err(partial_restore_error)?.value;
         Ok(marker.map_or(self.eviction_warned, |it| it == id.as_bytes()))
     }
 
-    /// Rewrites a missing restore marker before the restore fails, so that the partial data is not backed up.
+    /// Rewrites the restore-in-progress key if it is missing, so that a failed restore's data is not backed up.
     fn ensure_restore_marker(&mut self, id: &str) -> Result<(), Failure> {
-        if self.client.get(MARKER).map_err(unfinished_error)?.value.is_none() {
+        if self.client.get(MARKER).map_err(partial_restore_error)?.value.is_none() {
             self.try_mark_restoring(id)?;
         }
         Ok(())
     }
 
-    /// Deletes the restore-in-progress marker key. Fails unless the key `was_intact` before its slot was loaded.
+    /// Deletes the restore-in-progress marker key. Fails if a client changed it, now or earlier (`was_intact` is false).
     fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
         if was_intact && self.has_restore_marker(id)? {
-            return self.client.delete(MARKER).map(drop).map_err(unfinished_error);
+            return self.client.delete(MARKER).map(drop).map_err(partial_restore_error);
         }
         self.ensure_restore_marker(id)?;
         Err(Failure::general(
@@ -320,35 +324,36 @@ impl TargetCluster {
         ))
     }
 
-    /// Writes the restore marker. Returns false if the cluster's memory is full.
+    /// Writes the key that marks a restore as in progress. Returns false if the cluster's memory is full.
     fn try_mark_restoring(&mut self, id: &str) -> Result<bool, Failure> {
         match self.client.put(MARKER, id.as_bytes()) {
             Ok(_) => Ok(true),
             Err(ClientError::Rejected(Rejection::MemoryFull)) => Ok(false),
-            Err(error) => Err(unfinished_error(error)),
+            Err(error) => Err(partial_restore_error(error)),
         }
     }
 
-    fn load(
+    fn load_slot(
         &mut self,
         content: &SlotContent,
         point: &RestorePoint,
         id: Option<&str>,
     ) -> Result<(), Failure> {
-        let (slot, export) = (content.slot(), build_export(content, point, id));
+        let (slot, export) = (content.slot(), build_slot_export(content, point, id));
         let (hash, key_count) = (export.content_hash(), export.key_count());
-        if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
+        if std::mem::replace(&mut self.slot_states[slot.position()].hash, hash) == hash {
             return Ok(());
         }
-        let commands = dry_run::load_commands(&export, point.expiry_offsets.get(slot));
+        let commands = dry_run::loadslot_commands(&export, point.expiry_offsets.get(slot));
         for (number, (call, is_last)) in commands.enumerate() {
             let command = Command::CallSlot { slot, call: &call, reads: false };
-            let ticket = self.client.submit(command).map_err(unfinished_error)?;
+            let ticket = self.client.submit(command).map_err(partial_restore_error)?;
             let expected_hash = is_last.then_some(hash);
             let first_expiry =
                 expected_hash.filter(|_| number > 0).and_then(|_| content.first_expiry());
             let bytes = call.len();
-            let load = PendingLoad { ticket, slot, bytes, expected_hash, key_count, first_expiry };
+            let load =
+                PendingSlotLoad { ticket, slot, bytes, expected_hash, key_count, first_expiry };
             self.in_flight.push_back(load);
             self.in_flight_bytes += bytes;
             // Wait after each chunk but the last: concurrent commands are unordered, and a slot's chunks must apply in
@@ -358,12 +363,13 @@ impl TargetCluster {
         Ok(())
     }
 
-    /// Waits until at most `bytes` are in flight.
+    /// Waits for pending slot loads to complete, until at most `bytes` of slot data are in flight.
     fn drain_in_flight(&mut self, bytes: usize) -> Result<(), Failure> {
         while self.in_flight_bytes > bytes {
             let load = self.in_flight.pop_front().expect("its bytes are counted");
             self.in_flight_bytes -= load.bytes;
-            let failed = |cause: &str| unfinished_error(format!("slot {}: {cause}", load.slot));
+            let failed =
+                |cause: &str| partial_restore_error(format!("slot {}: {cause}", load.slot));
             let state =
                 await_slot_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
             let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
@@ -379,9 +385,9 @@ impl TargetCluster {
     }
 }
 
-/// Prepares a slot's content for loading. `id` is the value of the restore marker, if one is to be included.
-fn build_export(content: &SlotContent, point: &RestorePoint, id: Option<&str>) -> SlotExport {
-    // Loading a slot first empties it, so the restore marker key must be part of the loaded data.
+/// Prepares a slot's content for loading. `id` is the value of the restore-in-progress key, if it is to be included.
+fn build_slot_export(content: &SlotContent, point: &RestorePoint, id: Option<&str>) -> SlotExport {
+    // Loading a slot first empties it, so the restore-in-progress marker key must be part of the loaded data.
     let marker =
         id.filter(|_| content.slot() == Slot::of_key(MARKER)).map(|id| (MARKER, id.as_bytes()));
     content.export_for_restore(point.time.0, marker)
@@ -402,12 +408,12 @@ fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, St
     Ok(SlotState { hash, key_count, now_ms })
 }
 
-fn unfinished_error(cause: impl Display) -> Failure {
+fn partial_restore_error(cause: impl Display) -> Failure {
     let text = format!("the restore is unfinished: {cause}; run the command again to continue");
     Failure { has_cleanup_hint: true, ..Failure::general(text) }
 }
 
-/// Marks an error as leaving the restore unfinished. The store and scratch file can fail after loading has begun.
-fn add_unfinished_hint(failure: Failure) -> Failure {
-    if failure.has_cleanup_hint { failure } else { unfinished_error(failure.text) }
+/// Adds to an error that the restore is unfinished. Reading the backup or temporary file can fail mid-restore.
+fn add_partial_restore_hint(failure: Failure) -> Failure {
+    if failure.has_cleanup_hint { failure } else { partial_restore_error(failure.text) }
 }

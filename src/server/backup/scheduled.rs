@@ -18,12 +18,12 @@ use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::{ClusterId, WallTime};
 
 use self::child::ChildProcess;
-use self::messages::{Operation, STALL_TIMEOUT};
+use self::messages::{STALL_TIMEOUT, StoreOperation};
 pub use self::worker::maybe_run_worker;
 use super::backup_run::{BackupOptions, back_up_to_sink};
 use super::link_pool::LinkPool;
 use super::rate_limit::RateLimit;
-use super::uploads::PartSink;
+use super::uploads::BackupFileSink;
 
 /// Creates the backend with which a node takes, verifies and deletes scheduled backups.
 pub const BACKEND_FACTORY: Archiver = || Box::new(WorkerClient { child: None });
@@ -34,7 +34,7 @@ struct WorkerClient {
     child: Option<ChildProcess>,
 }
 
-/// A new backup that is written through the child process.
+/// A new scheduled backup, whose files are sent to the backup worker process to be stored.
 struct WorkerUpload<'a> {
     worker: &'a mut WorkerClient,
     location: &'a str,
@@ -43,7 +43,7 @@ struct WorkerUpload<'a> {
 impl WorkerClient {
     fn call<T: DeserializeOwned>(
         &mut self,
-        operation: Operation,
+        operation: StoreOperation,
         location: &str,
         part: &[u8],
     ) -> Result<T, String> {
@@ -57,7 +57,7 @@ impl WorkerClient {
 impl BackupStores for WorkerClient {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
         let mut client =
-            LinkPool::from_source(source).connect_client().map_err(|failure| failure.text)?;
+            LinkPool::for_own_cluster(source).connect_client().map_err(|failure| failure.text)?;
         let marker = client.get(RESTORE_MARKER).map_err(|error| {
             format!("cannot read the cluster: {error}; see `sunstar ctl health`")
         })?;
@@ -65,11 +65,11 @@ impl BackupStores for WorkerClient {
     }
 
     fn name(&mut self, root: &str) -> Result<String, String> {
-        self.call(Operation::Name, root, &[])
+        self.call(StoreOperation::Name, root, &[])
     }
 
     fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
-        let (links, metadata) = (LinkPool::from_source(&source), source.users_and_settings);
+        let (links, metadata) = (LinkPool::for_own_cluster(&source), source.users_and_settings);
         let rate_limit = RateLimit::parse(source.backup_rate);
         let options =
             BackupOptions { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
@@ -80,24 +80,24 @@ impl BackupStores for WorkerClient {
     }
 
     fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String> {
-        self.call(Operation::Verify(cluster), location, &[])
+        self.call(StoreOperation::Verify(cluster), location, &[])
     }
 
     fn size(&mut self, location: &str) -> Result<u64, String> {
-        self.call(Operation::Size, location, &[])
+        self.call(StoreOperation::Size, location, &[])
     }
 
     fn delete(&mut self, location: &str) -> Result<(), String> {
-        self.call(Operation::Delete, location, &[])
+        self.call(StoreOperation::Delete, location, &[])
     }
 }
 
-impl PartSink for WorkerUpload<'_> {
+impl BackupFileSink for WorkerUpload<'_> {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
-        self.worker.call(Operation::Write { number, packs }, self.location, &part)
+        self.worker.call(StoreOperation::Write { number, packs }, self.location, &part)
     }
 
     fn sync(&mut self) -> Result<u64, String> {
-        self.worker.call(Operation::Sync, self.location, &[])
+        self.worker.call(StoreOperation::Sync, self.location, &[])
     }
 }

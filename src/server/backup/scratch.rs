@@ -1,15 +1,15 @@
 //! Rebuilds the slots of a backup within a bound on temporary disk space.
 //!
-//! A backup that fits is spooled while it is checked, and not read again. For a larger backup, each pass over the slots
-//! rereads them into the spool, one batch at a time.
+//! A backup that fits is copied to a temporary file (the spool) while it is verified, and not read again. For a larger
+//! backup, each pass over the slots rereads them into the spool, one batch at a time.
 
 use sunstar_backup::BackupFile;
 use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
-use super::batches::{SlotBatch, SlotIndex, total_part_reads};
-use super::downloads::download_parts;
+use super::batches::{SlotBatch, SlotFileIndex, total_file_reads};
+use super::downloads::download_files;
 use super::progress::{ProgressPrinter, format_size, log};
 use super::spool::{Spool, interleaved_buckets};
 use super::store::Store;
@@ -23,13 +23,13 @@ pub(super) struct ScratchSpace {
     bytes_max: u64,
     /// Whether the user set `bytes_max`. The default limit may be exceeded by a single large slot.
     is_limit_explicit: bool,
-    /// The spooled size of all chunks seen so far. Spooling stops once this exceeds `bytes_max`.
-    bytes: u64,
-    slot_index: SlotIndex,
+    /// The temporary disk space that all chunks so far would need. No more are stored once it exceeds `bytes_max`.
+    needed_bytes: u64,
+    files_by_slot: SlotFileIndex,
     /// The checksum of each backup file read so far, used to detect a file that changes after verification.
-    checksums: Vec<u32>,
+    file_checksums: Vec<u32>,
     /// The number of backup files up to and including the selected restore point.
-    committed_parts: usize,
+    restore_point_file_count: usize,
     /// The batches in which slots are reread from the store. Empty if all slots fit in the temporary file.
     batches: Vec<SlotBatch>,
 }
@@ -43,62 +43,66 @@ impl ScratchSpace {
             bytes_max: bytes_max.or_else(|| Some(spool.free_bytes()? / 2)).unwrap_or(u64::MAX),
             is_limit_explicit: bytes_max.is_some(),
             spool,
-            bytes: 0,
-            slot_index: SlotIndex::new(),
-            checksums: Vec::new(),
-            committed_parts: 0,
+            needed_bytes: 0,
+            files_by_slot: SlotFileIndex::new(),
+            file_checksums: Vec::new(),
+            restore_point_file_count: 0,
             batches: Vec::new(),
         })
     }
 
-    /// Indexes the next backup file's chunks, and spools them while they fit within the size limit.
+    /// Records which slots the next backup file holds, and copies its chunks to the temporary file while they fit.
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         for &(slot, piece) in &part.chunks {
-            self.slot_index.add(slot, self.checksums.len() as u64, Spool::stored_size(piece));
-            self.bytes += Spool::stored_size(piece);
+            self.files_by_slot.add(
+                slot,
+                self.file_checksums.len() as u64,
+                Spool::stored_size(piece),
+            );
+            self.needed_bytes += Spool::stored_size(piece);
             if self.is_within_limit() {
                 self.spool.push(slot, piece)?;
             } else {
                 self.spool.record_txn_outcomes(piece);
             }
         }
-        self.checksums.push(part.checksum);
+        self.file_checksums.push(part.checksum);
         Ok(())
     }
 
     /// Marks the backup files pushed so far as a complete restore point.
-    pub(super) fn commit(&mut self) {
-        self.spool.commit();
-        self.committed_parts = self.checksums.len();
+    pub(super) fn mark_restore_point(&mut self) {
+        self.spool.mark_restore_point();
+        self.restore_point_file_count = self.file_checksums.len();
     }
 
-    /// Splits the slots into batches if they exceed the limit. Call it after the last part has been pushed.
+    /// Splits the slots into batches if they exceed the temporary disk limit. Call it after adding the last backup file.
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
         if self.is_within_limit() {
             return Ok(());
         }
-        let largest = self.slot_index.slot_bytes_max();
+        let largest = self.files_by_slot.slot_bytes_max();
         if self.is_limit_explicit && largest > self.bytes_max {
             return Err(Failure::general(format!(
                 "the largest slot of {} takes {largest} bytes; raise --max-scratch to at least that",
                 self.store
             )));
         }
-        self.batches = self.slot_index.batches(self.bytes_max);
+        self.batches = self.files_by_slot.plan_batches(self.bytes_max);
         log(&format!(
             "the backup unpacks to {}, over the {} of --max-scratch: each pass takes {} batches, with {} reads of its {} parts",
-            format_size(self.bytes),
+            format_size(self.needed_bytes),
             format_size(self.bytes_max),
             self.batches.len(),
-            total_part_reads(&self.batches),
-            self.checksums.len()
+            total_file_reads(&self.batches),
+            self.file_checksums.len()
         ));
         Ok(())
     }
 
-    /// Returns the spool with all slots. Panics if the backup exceeded the size limit.
+    /// Returns the temporary file that holds all slots. Panics if the backup exceeded the temporary disk space limit.
     pub(super) fn into_spool(self) -> Spool {
-        assert!(self.is_within_limit(), "{} bytes exceed {}", self.bytes, self.bytes_max);
+        assert!(self.is_within_limit(), "{} bytes exceed {}", self.needed_bytes, self.bytes_max);
         self.spool
     }
 
@@ -115,7 +119,7 @@ impl ScratchSpace {
     }
 
     const fn is_within_limit(&self) -> bool {
-        self.bytes <= self.bytes_max
+        self.needed_bytes <= self.bytes_max
     }
 
     fn rebuild_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
@@ -124,23 +128,24 @@ impl ScratchSpace {
         })
     }
 
-    /// Replaces the spool's contents with the batch at `position`. Returns the batch's slots.
+    /// Refills the temporary file with the data of slot batch number `position`. Returns the batch's slots.
     fn load_batch(&mut self, position: usize) -> Result<SlotSet, Failure> {
         let (batch, mut ticker) = (&self.batches[position], ProgressPrinter::new());
         let slots: SlotSet = batch.slots.iter().copied().collect();
         self.spool.clear();
-        let numbers = batch.parts().take_while(|&it| it < self.committed_parts as u64);
-        for (download, number) in download_parts(&self.store, numbers) {
+        let numbers =
+            batch.file_numbers().take_while(|&it| it < self.restore_point_file_count as u64);
+        for (download, number) in download_files(&self.store, numbers) {
             let remedy = "the backup must stay readable until the command ends";
             let failed = |cause| Failure::general(format!("{cause}; {remedy}"));
             let changed = |_| {
                 failed(format!("{} has changed since it was checked", self.store.full_path(number)))
             };
-            let bytes = download.map_err(|error| failed(error.cause))?.part.map_err(changed)?;
-            let checksum = self.checksums[usize::try_from(number).expect("below a length")];
+            let bytes = download.map_err(|error| failed(error.cause))?.content.map_err(changed)?;
+            let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];
             for (slot, piece) in BackupFile::reread_chunks(&bytes, checksum).map_err(changed)? {
                 if slots.contains(slot) {
-                    self.spool.push_committed(slot, piece)?;
+                    self.spool.push_committed_chunk(slot, piece)?;
                 }
             }
             ticker.print_if_due(|| {

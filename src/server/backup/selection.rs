@@ -8,13 +8,13 @@ use sunstar_placement::{BackupCandidates, BackupFilter, BackupName};
 
 use super::arguments;
 use super::progress::{format_time, log};
-use super::reading::{self, BackupValidity, Selector, VerifiedBackup};
+use super::reading::{self, BackupValidity, RestorePointSelector, VerifiedBackup};
 use super::store::Store;
 use super::summary::Summary;
 
 pub(super) struct SelectedBackup {
     location: String,
-    /// The newer backups that were skipped, each with the reason. `None` unless a schedule's location was given.
+    /// The newer backups that were skipped, each with the reason. `None` unless the location holds scheduled backups.
     skipped_backups: Option<Vec<(String, String)>>,
     /// A warning that this may not be the backup that the operator meant.
     warning: Option<String>,
@@ -30,7 +30,7 @@ pub(super) fn select_backup(
     let (choice, listing) = (arguments::restore_point_choice(matches), store.list()?);
     let runs = BackupName::newest_first(&listing.backups);
     let (root, source) = (store.root(), arguments::source_cluster(matches));
-    if listing.expected_parts > 0 || runs.is_empty() {
+    if listing.expected_files > 0 || runs.is_empty() {
         if let Some(newest) = runs.first() {
             log(&format!(
                 "warning: {store} is itself a backup, which is used; for the schedule's newest, name {}",
@@ -43,9 +43,9 @@ pub(super) fn select_backup(
             .verify(VerifiedBackup::read(store, choice, scratch_max)?, source.unwrap_or_default());
     }
     let latest = match choice {
-        Selector::Newest => None,
-        Selector::At(time) => Some(time),
-        Selector::Number(_) => {
+        RestorePointSelector::Newest => None,
+        RestorePointSelector::At(time) => Some(time),
+        RestorePointSelector::Number(_) => {
             return Err(Failure::usage(format!(
                 "{store} holds a schedule's backups, of one cut each; name one of them, or choose with --at"
             )));
@@ -90,7 +90,7 @@ pub(super) fn select_backup(
 }
 
 impl SelectedBackup {
-    /// Returns whether the backup was selected from a schedule's backups.
+    /// Returns whether this backup was picked from a location of scheduled backups, rather than named directly.
     pub(super) const fn is_scheduled(&self) -> bool {
         self.skipped_backups.is_some()
     }

@@ -13,7 +13,7 @@ const RANGES_PER_GROUP: u64 = 32;
 pub(super) const FULL_UTILIZATION: u64 = 1_000_000;
 
 /// The bytes that each node can hold.
-pub(super) type Capacities = BTreeMap<NodeId, u64>;
+pub(super) type NodeCapacities = BTreeMap<NodeId, u64>;
 
 #[derive(Clone)]
 pub(super) struct SlotOwner {
@@ -24,7 +24,7 @@ pub(super) struct SlotOwner {
 }
 
 /// Returns the groups that are not leaving, each with its slots in the current shard map.
-pub(super) fn current_owners(view: &PlacementView) -> Vec<SlotOwner> {
+pub(super) fn current_slot_owners(view: &PlacementView) -> Vec<SlotOwner> {
     let owner = |GroupPlacement { group, members, slots, .. }| SlotOwner { group, members, slots };
     view.groups.iter().filter(|it| !it.leaving).cloned().map(owner).collect()
 }
@@ -37,7 +37,11 @@ pub(super) fn bytes_on_node(owners: &[SlotOwner], node: NodeId, slot_bytes: &[u6
 }
 
 /// Returns the memory utilization of the fullest node, in parts per million.
-pub(super) fn peak_usage(owners: &[SlotOwner], slot_bytes: &[u64], capacities: &Capacities) -> u64 {
+pub(super) fn peak_node_utilization(
+    owners: &[SlotOwner],
+    slot_bytes: &[u64],
+    capacities: &NodeCapacities,
+) -> u64 {
     let usage = |(&node, &capacity)| utilization(bytes_on_node(owners, node, slot_bytes), capacity);
     capacities.iter().map(usage).max().unwrap_or(0)
 }
@@ -47,7 +51,7 @@ pub(super) fn peak_usage(owners: &[SlotOwner], slot_bytes: &[u64], capacities: &
 pub(super) fn balance_slots(
     owners: &[SlotOwner],
     slot_bytes: &[u64],
-    capacities: &Capacities,
+    capacities: &NodeCapacities,
 ) -> Option<Vec<SlotOwner>> {
     let replicas = owners.iter().map(|it| it.members.len()).max()?;
     let is_usable = |it: &&SlotOwner| {
@@ -74,7 +78,7 @@ pub(super) fn balance_slots(
     Some(owners)
 }
 
-/// Splits the slots into ranges with their sizes. A range is one slot, or at most `1 / count` of all bytes and slots.
+/// Splits the slots into ranges, with their sizes. A multi-slot range has at most `1 / count` of all bytes and slots.
 fn split_into_ranges(slot_bytes: &[u64], count: u64) -> Vec<((u16, u16), u64)> {
     let (bytes_max, slots_max) =
         (slot_bytes.iter().sum::<u64>() / count, u64::from(SLOT_COUNT) / count);
@@ -117,7 +121,7 @@ mod tests {
             let capacities = (0..nodes).map(|at| (node(at), unit * weight(at))).collect();
             let empty: Vec<_> = (0..nodes).map(owner).collect();
             let owners = balance_slots(&empty, &slot_bytes, &capacities).unwrap();
-            let peak = peak_usage(&owners, &slot_bytes, &capacities);
+            let peak = peak_node_utilization(&owners, &slot_bytes, &capacities);
             assert!(peak <= FULL_UTILIZATION, "seed {seed}");
             let mut slots: Vec<_> =
                 owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();

@@ -8,7 +8,7 @@ use sunstar_cli::failure::Failure;
 use super::link_pool::LinkPool;
 use super::progress::{ProgressPrinter, backoff, now, sleep_until};
 
-/// The minimum retry delay. The delay is longer after an attempt that blocked clients for long.
+/// The minimum delay before retrying a cluster snapshot. It is longer after an attempt that blocked clients for long.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 
 /// A failed attempt to take a consistent snapshot of the cluster.
@@ -16,7 +16,7 @@ pub(super) struct FailedAttempt {
     pub(super) error: BackupError,
     pub(super) started_at: Instant,
     /// When data was last received, in this attempt or an earlier one.
-    pub(super) received_at: Instant,
+    pub(super) last_data_at: Instant,
 }
 
 impl FailedAttempt {
@@ -34,7 +34,7 @@ impl FailedAttempt {
             BackupError::Fatal(cause) => return Err(Failure::general(cause)),
             BackupError::Transient(cause) => cause,
         };
-        if self.received_at.elapsed() >= timeout {
+        if self.last_data_at.elapsed() >= timeout {
             return Err(Failure::unreachable(format!(
                 "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
                 timeout.as_secs()
@@ -42,8 +42,8 @@ impl FailedAttempt {
         }
         ticker.print_if_due(|| format!("retrying: {cause}"));
         links.rotate_map_source();
-        let elapsed = self.started_at.max(self.received_at).elapsed();
-        sleep_until(now() + backoff(self.received_at.elapsed(), RETRY_DELAY_MIN.max(4 * elapsed)));
+        let elapsed = self.started_at.max(self.last_data_at).elapsed();
+        sleep_until(now() + backoff(self.last_data_at.elapsed(), RETRY_DELAY_MIN.max(4 * elapsed)));
         Ok(())
     }
 }

@@ -10,15 +10,15 @@ use std::os::unix::fs::FileExt;
 
 use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{CommitDecisions, SlotContent, SlotExport, StreamedSlot, round_base_hash};
+use sunstar_kv::{CommitDecisions, SlotContent, SlotExport, StreamedSlot, backup_base_hash};
 
 const BUCKET_COUNT: usize = 256;
-pub(super) const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKET_COUNT;
+pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
 
-/// The size of a bucket's write buffer. A larger chunk is written as its own extent.
+/// The write buffer size of each bucket (range of slots). A larger chunk is written to the file on its own.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The chunk size used when a rebuilt slot is encoded again.
+/// The size of the chunks in which a slot is written back to the temporary file after its changes are merged.
 const CHUNK_BYTES: usize = 512 << 10;
 
 /// The size of each chunk's header: the chunk's length and its slot's index in the bucket.
@@ -29,9 +29,9 @@ pub(super) struct Spool {
     file: File,
     length: u64,
     buckets: Vec<SlotBucket>,
-    /// The transaction outcomes found in all chunks, including those after the last restore point.
+    /// The decisions on cross-group transactions found in all chunks, even those after the last restore point.
     txn_outcomes: CommitDecisions,
-    committed_outcomes: CommitDecisions,
+    restore_point_txn_outcomes: CommitDecisions,
 }
 
 #[derive(Clone, Default)]
@@ -39,7 +39,7 @@ struct SlotBucket {
     extents: Vec<Extent>,
     buffer: Vec<u8>,
     chunk_count: usize,
-    /// The number of chunks up to the last restore point.
+    /// How many of this bucket's chunks of slot data lead up to the last complete restore point.
     committed_chunks: usize,
 }
 
@@ -51,18 +51,18 @@ struct Extent {
 
 /// The chunks needed to rebuild one slot as of the last restore point.
 #[derive(Clone, Default)]
-struct SlotHistory {
+struct SlotChunks {
     chunk_spans: Vec<Extent>,
     /// Whether incremental changes follow the slot's full copy.
-    has_changes: bool,
+    has_incremental_changes: bool,
 }
 
 impl Spool {
     pub(super) fn new() -> Result<Self, Failure> {
         let (file, buckets) =
             (with_tmpdir_hint(tempfile::tempfile())?, vec![SlotBucket::default(); BUCKET_COUNT]);
-        let (txn_outcomes, committed_outcomes) = Default::default();
-        Ok(Self { file, length: 0, buckets, txn_outcomes, committed_outcomes })
+        let (txn_outcomes, restore_point_txn_outcomes) = Default::default();
+        Ok(Self { file, length: 0, buckets, txn_outcomes, restore_point_txn_outcomes })
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
@@ -86,20 +86,20 @@ impl Spool {
         self.txn_outcomes.scan_chunk(piece);
     }
 
-    /// Discards all chunks but keeps their transaction outcomes. New chunks overwrite the file.
+    /// Discards all slot data, so that the temporary file can be reused, but keeps the recorded transaction outcomes.
     pub(super) fn clear(&mut self) {
         self.buckets.fill(SlotBucket::default());
         self.length = 0;
     }
 
-    /// Re-adds a chunk from before the last restore point after `clear`.
-    pub(super) fn push_committed(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.buckets[slot.position() / BUCKET_SLOTS].committed_chunks += 1;
+    /// Adds a chunk of slot data that precedes the last restore point. Used to refill the temporary file after `clear`.
+    pub(super) fn push_committed_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        self.buckets[slot.position() / SLOTS_PER_BUCKET].committed_chunks += 1;
         self.buffer_chunk(slot, piece)
     }
 
     fn buffer_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        let (bucket, size) = (slot.position() / BUCKET_SLOTS, CHUNK_HEADER_BYTES + piece.len());
+        let (bucket, size) = (slot.position() / SLOTS_PER_BUCKET, CHUNK_HEADER_BYTES + piece.len());
         if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush(bucket)?;
         }
@@ -107,14 +107,16 @@ impl Spool {
         *chunk_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
-        buffer.push(u8::try_from(slot.position() % BUCKET_SLOTS).expect("a bucket has few slots"));
+        buffer.push(
+            u8::try_from(slot.position() % SLOTS_PER_BUCKET).expect("a bucket has few slots"),
+        );
         buffer.extend_from_slice(piece);
         if size > BUFFER_BYTES { self.flush(bucket) } else { Ok(()) }
     }
 
     /// Marks the chunks pushed so far as a complete restore point.
-    pub(super) fn commit(&mut self) {
-        self.committed_outcomes.clone_from(&self.txn_outcomes);
+    pub(super) fn mark_restore_point(&mut self) {
+        self.restore_point_txn_outcomes.clone_from(&self.txn_outcomes);
         self.buckets.iter_mut().for_each(|bucket| bucket.committed_chunks = bucket.chunk_count);
     }
 
@@ -124,7 +126,7 @@ impl Spool {
         bucket: usize,
         slots: &SlotSet,
     ) -> Result<impl Iterator<Item = Result<SlotContent, Failure>>, Failure> {
-        let histories = self.slot_histories(bucket)?.filter(|it| slots.contains(it.0));
+        let histories = self.locate_slot_chunks(bucket)?.filter(|it| slots.contains(it.0));
         Ok(histories.map(|(slot, history)| self.rebuild_slot(slot, &history)))
     }
 
@@ -135,11 +137,11 @@ impl Spool {
         mut visit: impl FnMut(Slot, &StreamedSlot<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for bucket in 0..BUCKET_COUNT {
-            for (slot, history) in self.slot_histories(bucket)? {
-                if !history.has_changes {
+            for (slot, history) in self.locate_slot_chunks(bucket)? {
+                if !history.has_incremental_changes {
                     let piece = |number| self.read_chunk(&history.chunk_spans, number);
                     let round = with_tmpdir_hint(StreamedSlot::read(slot, &piece))?;
-                    if !self.committed_outcomes.affects_slot(round.records()) {
+                    if !self.restore_point_txn_outcomes.affects_slot(round.records()) {
                         visit(slot, &round)?;
                         continue;
                     }
@@ -155,13 +157,13 @@ impl Spool {
     }
 
     /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
-    fn compact_slot(&mut self, slot: Slot, history: &SlotHistory) -> Result<Vec<Extent>, Failure> {
+    fn compact_slot(&mut self, slot: Slot, history: &SlotChunks) -> Result<Vec<Extent>, Failure> {
         let content = self.rebuild_slot(slot, history)?;
         let mut round = SlotExport::for_backup(slot, Some(content.table())).all_chunks(Index::ZERO);
         std::iter::from_fn(|| round.next_piece(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
     }
 
-    fn rebuild_slot(&self, slot: Slot, history: &SlotHistory) -> Result<SlotContent, Failure> {
+    fn rebuild_slot(&self, slot: Slot, history: &SlotChunks) -> Result<SlotContent, Failure> {
         let mut content = SlotContent::new(slot);
         for &span in &history.chunk_spans {
             content.apply(&with_tmpdir_hint(self.read(span))?).map_err(|_| {
@@ -170,19 +172,19 @@ impl Spool {
                 ))
             })?;
         }
-        self.committed_outcomes.apply_committed_writes(&mut content);
+        self.restore_point_txn_outcomes.apply_committed_writes(&mut content);
         Ok(content)
     }
 
-    /// Locates the chunks of each slot in `bucket`. A full copy of a slot supersedes its earlier chunks.
-    fn slot_histories(
+    /// Locates each slot's chunks for one bucket (slot range). A full copy of a slot supersedes its earlier chunks.
+    fn locate_slot_chunks(
         &mut self,
         bucket: usize,
-    ) -> Result<impl Iterator<Item = (Slot, SlotHistory)> + use<>, Failure> {
+    ) -> Result<impl Iterator<Item = (Slot, SlotChunks)> + use<>, Failure> {
         self.flush(bucket)?;
         let SlotBucket { extents, committed_chunks, .. } = &self.buckets[bucket];
         let (mut histories, mut left) =
-            (vec![SlotHistory::default(); BUCKET_SLOTS], *committed_chunks);
+            (vec![SlotChunks::default(); SLOTS_PER_BUCKET], *committed_chunks);
         for &extent in extents {
             let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
             while left > 0
@@ -193,15 +195,15 @@ impl Spool {
                     (at + CHUNK_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
-                match round_base_hash(&bytes[start..at]) {
-                    Some(0) => *history = SlotHistory::default(),
-                    Some(_) => history.has_changes = true,
+                match backup_base_hash(&bytes[start..at]) {
+                    Some(0) => *history = SlotChunks::default(),
+                    Some(_) => history.has_incremental_changes = true,
                     None => {}
                 }
                 history.chunk_spans.push(Extent { offset: extent.offset + start as u64, length });
             }
         }
-        Ok(Slot::all().skip(bucket * BUCKET_SLOTS).zip(histories))
+        Ok(Slot::all().skip(bucket * SLOTS_PER_BUCKET).zip(histories))
     }
 
     fn flush(&mut self, bucket: usize) -> Result<(), Failure> {
@@ -230,8 +232,8 @@ impl Spool {
     }
 }
 
-/// Returns the buckets in an order that fills all groups at the same rate. Otherwise the cluster would migrate slots
-/// from its first groups to those that are still empty.
+/// Returns the buckets (slot ranges) in an order that fills all groups at the same rate. Otherwise the cluster would
+/// migrate slots from its first groups to those that are still empty.
 pub(super) fn interleaved_buckets() -> impl Iterator<Item = usize> {
     const { assert!(BUCKET_COUNT.is_power_of_two()) };
     (0..BUCKET_COUNT).map(|step| step.reverse_bits() >> (usize::BITS - BUCKET_COUNT.ilog2()))

@@ -16,8 +16,8 @@ use super::rate_limit::RateLimit;
 use super::snapshot_retry::FailedAttempt;
 use super::spool::Spool;
 
-struct Spooler {
-    links: LinkPool,
+struct SnapshotSpooler {
+    link_pool: LinkPool,
     verifier: Verifier,
     spool: Spool,
     rate_limit: RateLimit,
@@ -25,26 +25,27 @@ struct Spooler {
     progress: ProgressPrinter,
 }
 
-/// Spools a consistent snapshot of the cluster, retrying until `timeout` has passed without progress.
+/// Copies a consistent snapshot of the cluster to a temporary file, retrying until `timeout` passes without progress.
 pub(super) fn spool_from_cluster(
-    mut links: LinkPool,
+    mut link_pool: LinkPool,
     rate_limit: RateLimit,
     timeout: Duration,
 ) -> Result<(Spool, RestorePoint), Failure> {
-    let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
+    let cluster = link_pool.fetch_map().map_err(Failure::unreachable)?.cluster;
     let (verifier, spool) = (Verifier::default(), Spool::new()?);
     let (last_progress_at, progress) = (now(), ProgressPrinter::new());
-    let mut host = Spooler { links, verifier, spool, rate_limit, last_progress_at, progress };
+    let mut host =
+        SnapshotSpooler { link_pool, verifier, spool, rate_limit, last_progress_at, progress };
     let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
     let mut backup = Backup::create(&mut host, identity).map_err(Failure::general)?;
     let point = host.take_snapshot(&mut backup, timeout);
-    // Release the groups' snapshots even on failure. A group holds at most four, and would keep each for two minutes.
+    // Release this backup's snapshots even on failure: a group holds at most four, and would keep each for two minutes.
     backup.finish(&mut host);
-    host.spool.commit();
+    host.spool.mark_restore_point();
     Ok((host.spool, point?))
 }
 
-impl Spooler {
+impl SnapshotSpooler {
     fn take_snapshot(
         &mut self,
         backup: &mut Backup,
@@ -56,31 +57,31 @@ impl Spooler {
                 Ok(point) => return Ok(point),
                 Err(error) => error,
             };
-            let attempt = FailedAttempt { error, started_at, received_at: self.last_progress_at };
-            attempt.back_off(timeout, &mut self.links, &mut self.progress)?;
+            let attempt = FailedAttempt { error, started_at, last_data_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.link_pool, &mut self.progress)?;
         }
     }
 }
 
-impl BackupIo for Spooler {
+impl BackupIo for SnapshotSpooler {
     fn now(&self) -> WallTime {
         wall_time()
     }
 
     fn map(&mut self) -> Result<ClusterView, BackupError> {
-        self.links.fetch_map().map_err(BackupError::Transient)
+        self.link_pool.fetch_map().map_err(BackupError::Transient)
     }
 
     fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
-        self.links.request_all(requests)
+        self.link_pool.request_all(requests)
     }
 
     fn exchange_bytes_max(&self) -> usize {
-        self.rate_limit.exchange_bytes_max()
+        self.rate_limit.bytes_per_fetch_max()
     }
 
     fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
-        self.links.keep_resending(requests, limit);
+        self.link_pool.keep_resending(requests, limit);
     }
 
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
@@ -90,7 +91,7 @@ impl BackupIo for Spooler {
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.last_progress_at + self.rate_limit.min_duration(progress));
+        sleep_until(self.last_progress_at + self.rate_limit.min_transfer_time(progress));
         self.last_progress_at = now();
         let done = usize::from(SLOT_COUNT) - progress.slots_left;
         self.progress.print_if_due(|| format!("copying: {done} of {SLOT_COUNT} slots"));

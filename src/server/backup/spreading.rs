@@ -16,12 +16,13 @@ use super::progress::log;
 use super::slot_assignment::{self, FULL_UTILIZATION, SlotOwner};
 
 /// The node memory utilization above which slots are spread up front, so that none migrates mid-restore.
-const SPREAD_AT_UTILIZATION: u64 = FULL_UTILIZATION / 4 * 3;
+const SPREAD_SLOTS_THRESHOLD: u64 = FULL_UTILIZATION / 4 * 3;
 
-/// The memory utilization above which a restore places slots by size. It is high, as doing so ends auto-balancing.
+/// The node memory utilization above which a restore assigns slots to groups by their size. It is high, because doing
+/// so ends automatic balancing.
 const PLACE_BY_SIZE_THRESHOLD: u64 = FULL_UTILIZATION / 100 * 97;
 
-/// The minimum drop in peak utilization that justifies moving slots when the backup already fits.
+/// The minimum drop in the fullest node's memory utilization that justifies moving slots if the backup already fits.
 const UTILIZATION_GAIN_MIN: u64 = FULL_UTILIZATION / 20;
 
 /// Migrates slots, without changing keys, if that makes the backup fit. `timeout` limits the time without progress.
@@ -33,16 +34,16 @@ pub(super) fn spread_slots(
     let mut view = master.placement()?;
     let is_automatic = [Layout::New, Layout::Gathered, Layout::Widened, Layout::Balanced]
         .iter()
-        .any(|it| it.name() == capacity.slot_layout);
+        .any(|it| it.name() == capacity.initial_layout);
     // Move slots only if the placement policy would let the cluster move them automatically.
     let may_move = view.outlook.as_ref().map(|it| &it.policy).is_some_and(|policy| {
-        let balances = policy.balances && capacity.slot_layout != Layout::Pinned.name();
+        let balances = policy.balances && capacity.initial_layout != Layout::Pinned.name();
         (is_automatic || balances) && !policy.is_paused && policy.pinned.is_empty()
     });
     if !may_move {
         return Ok(());
     }
-    if is_automatic && rebalance(&view, capacity, SPREAD_AT_UTILIZATION).is_some() {
+    if is_automatic && rebalance(&view, capacity, SPREAD_SLOTS_THRESHOLD).is_some() {
         log("spreading the slots over all groups, to make room for the backup");
         view = change_placement(master, [PlacementOperation::Spread {}], timeout)?;
     } else if let Some(groups) = groups_to_add(&view, capacity) {
@@ -64,9 +65,10 @@ fn rebalance(
     capacity: &CapacityCheck<'_>,
     share_max: u64,
 ) -> Option<Vec<SlotOwner>> {
-    let (present, capacities) = (slot_assignment::current_owners(view), capacity.node_capacities());
+    let (present, capacities) =
+        (slot_assignment::current_slot_owners(view), capacity.node_capacities());
     let peak = |owners: &[SlotOwner]| {
-        slot_assignment::peak_usage(owners, capacity.slot_bytes, &capacities)
+        slot_assignment::peak_node_utilization(owners, capacity.slot_bytes, &capacities)
     };
     let before = Some(peak(&present)).filter(|&it| it > share_max)?;
     let balanced = slot_assignment::balance_slots(&present, capacity.slot_bytes, &capacities)?;
@@ -78,7 +80,8 @@ fn rebalance(
 /// Returns how many groups to add so that all nodes hold equally many replicas, if the backup can fit only that way.
 /// Nodes that joined while the slots were kept in few groups hold no replicas.
 fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
-    let (present, capacities) = (slot_assignment::current_owners(view), capacity.node_capacities());
+    let (present, capacities) =
+        (slot_assignment::current_slot_owners(view), capacity.node_capacities());
     if capacity.fits(&present) || rebalance(view, capacity, FULL_UTILIZATION).is_some() {
         return None;
     }

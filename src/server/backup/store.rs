@@ -11,7 +11,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use sunstar_backup::{FILE_BYTES_MAX, file_name, parse_file_number};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{BackupName, has_ignored_suffix};
+use sunstar_placement::{BackupName, has_query_or_fragment};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
@@ -25,21 +25,21 @@ type StoreAndPrefix = (Box<dyn ObjectStore>, Path);
 
 /// A summary of the entries directly inside a backup location.
 #[derive(Default)]
-pub(super) struct Listing {
+pub(super) struct LocationListing {
     /// The highest backup file number plus one, or 0 if there is no backup.
-    pub(super) expected_parts: u64,
-    /// The number of parts found. If it is less than `expected_parts`, some are missing.
-    pub(super) found_parts: u64,
-    pub(super) bytes: u64,
+    pub(super) expected_files: u64,
+    /// The number of backup files found. If it is less than `expected_files`, some are missing.
+    pub(super) found_files: u64,
+    pub(super) total_bytes: u64,
     /// The scheduled backups stored below this location.
     pub(super) backups: Vec<BackupName>,
 }
 
-impl Listing {
-    fn add_part(&mut self, number: u64, bytes: u64) {
-        self.expected_parts = self.expected_parts.max(number.saturating_add(1));
-        self.found_parts += 1;
-        self.bytes = self.bytes.saturating_add(bytes);
+impl LocationListing {
+    fn add_file(&mut self, number: u64, bytes: u64) {
+        self.expected_files = self.expected_files.max(number.saturating_add(1));
+        self.found_files += 1;
+        self.total_bytes = self.total_bytes.saturating_add(bytes);
     }
 }
 
@@ -48,16 +48,16 @@ impl Listing {
 pub(super) struct Store {
     /// The path or URL as the user wrote it.
     location: String,
-    objects: Arc<dyn ObjectStore>,
+    backend: Arc<dyn ObjectStore>,
     prefix: Path,
     /// The local path, or `None` for an object store.
     directory: Option<PathBuf>,
     runtime: Arc<Runtime>,
-    retries: RetryPolicy,
-    /// Whether a restore point has been written. If so, directory errors are retried too, as a share may be remounted.
+    retry_policy: RetryPolicy,
+    /// Whether a restore point has been written. If so, file system errors are retried too, as a network share may return.
     pub(super) has_restore_point: bool,
     /// How many backup files just before the one being written may still be uploading.
-    pub(super) pending_parts: u64,
+    pub(super) pending_uploads: u64,
 }
 
 impl Store {
@@ -71,36 +71,40 @@ impl Store {
     }
 
     /// Lists a location, which may be a directory that does not exist.
-    pub(super) fn list_location(location: &str, retries: &RetryPolicy) -> Result<Listing, Failure> {
-        let open = |location: &str, retries| match directory_of(location).map(std::fs::metadata) {
-            Some(Err(error)) if directory::is_absent(&error) => Ok(None),
-            Some(Ok(found)) if !found.is_dir() => Ok(None),
-            _ => Self::open_existing(location, retries).map(Some),
-        };
+    pub(super) fn list_location(
+        location: &str,
+        retries: &RetryPolicy,
+    ) -> Result<LocationListing, Failure> {
+        let open =
+            |location: &str, retries| match local_directory_of(location).map(std::fs::metadata) {
+                Some(Err(error)) if directory::is_absent(&error) => Ok(None),
+                Some(Ok(found)) if !found.is_dir() => Ok(None),
+                _ => Self::open_existing(location, retries).map(Some),
+            };
         Self::open_with_timeout(location, retries, open)?
-            .map_or(Ok(Listing::default()), |it| it.list())
+            .map_or(Ok(LocationListing::default()), |it| it.list())
     }
 
     /// Deletes a backup's parts and nothing else, last part first, so that an interruption leaves an earlier backup.
     /// Each part has its own timeout, since a backup may have thousands.
     pub(super) fn delete(location: &str, retries: &RetryPolicy) -> Result<(), Failure> {
-        let Some(path) = directory_of(location) else {
+        let Some(path) = local_directory_of(location) else {
             return Self::open(location, retries)?.delete_objects();
         };
-        for name in delete_step(path.clone(), retries, directory::list_names)?.iter().rev() {
+        for name in run_deletion_step(path.clone(), retries, directory::list_names)?.iter().rev() {
             // Also delete partly written backup files, whose names have a `#` suffix.
             if name.split('#').next().and_then(parse_file_number).is_some() {
-                delete_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
+                run_deletion_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
             }
         }
-        delete_step(path, retries, directory::remove_if_empty)
+        run_deletion_step(path, retries, directory::remove_if_empty)
     }
 
     fn delete_objects(&self) -> Result<(), Failure> {
-        for number in (0..self.list()?.expected_parts).rev() {
+        for number in (0..self.list()?.expected_files).rev() {
             let action = format!("delete {}", self.full_path(number));
             let deleted = self.request(&action.clone(), move |store| {
-                match store.runtime.block_on(store.objects.delete(&store.path(number))) {
+                match store.runtime.block_on(store.backend.delete(&store.path(number))) {
                     Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
                     Err(error) => Err(StoreError::permanent(format!("cannot {action}: {error}"))),
                 }
@@ -121,26 +125,26 @@ impl Store {
         opened.map_err(|error| Failure::general(format!("{}; {RETRY_HINT}", error.cause)))?
     }
 
-    fn open_existing(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
+    fn open_existing(location: &str, retry_policy: RetryPolicy) -> Result<Self, Failure> {
         let (objects, prefix) = open_object_store(location)
             .map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(Failure::general)?;
         Ok(Self {
             location: location.trim_end_matches('/').to_owned(),
-            objects: objects.into(),
+            backend: objects.into(),
             prefix,
-            directory: directory_of(location),
+            directory: local_directory_of(location),
             runtime: runtime.into(),
-            retries,
+            retry_policy,
             has_restore_point: false,
-            pending_parts: 0,
+            pending_uploads: 0,
         })
     }
 
     fn open_or_create(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
         use std::os::unix::fs::DirBuilderExt;
-        if let Some(directory) = directory_of(location) {
+        if let Some(directory) = local_directory_of(location) {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
             created
                 .and_then(|()| directory::sync_directory(&directory.join("..")))
@@ -161,11 +165,11 @@ impl Store {
 
     /// Returns the location without a URL query or fragment, which the store ignores.
     pub(super) fn root(&self) -> &str {
-        let end = self.location.find(['?', '#']).filter(|_| has_ignored_suffix(&self.location));
+        let end = self.location.find(['?', '#']).filter(|_| has_query_or_fragment(&self.location));
         &self.location[..end.unwrap_or(self.location.len())]
     }
 
-    pub(super) fn list(&self) -> Result<Listing, Failure> {
+    pub(super) fn list(&self) -> Result<LocationListing, Failure> {
         let listed = self.request(&format!("list {self}"), |store| match &store.directory {
             Some(path) => list_directory(path)
                 .map_err(|error| StoreError::permanent(format!("cannot list {store}: {error}"))),
@@ -181,18 +185,18 @@ impl Store {
         })
     }
 
-    fn list_objects(&self) -> Result<Listing, StoreError> {
-        let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
+    fn list_objects(&self) -> Result<LocationListing, StoreError> {
+        let listed = self.runtime.block_on(self.backend.list_with_delimiter(Some(&self.prefix)));
         // Do not retry if there is no response: on a command's first request, the address is probably wrong.
         let listed = listed.map_err(|error| {
             let is_transient = is_retryable(&error) == Some(true);
             StoreError::new(format!("cannot list {self}: {error}"), is_transient)
         })?;
         let runs = listed.common_prefixes.iter().filter_map(|it| BackupName::parse(it.filename()?));
-        let mut listing = Listing { backups: runs.collect(), ..Listing::default() };
+        let mut listing = LocationListing { backups: runs.collect(), ..LocationListing::default() };
         for object in &listed.objects {
             if let Some(number) = object.location.filename().and_then(parse_file_number) {
-                listing.add_part(number, object.size);
+                listing.add_file(number, object.size);
             }
         }
         Ok(listing)
@@ -229,24 +233,25 @@ impl Store {
         request: impl Fn(&Self) -> Result<T, StoreError> + Send + Sync + 'static,
     ) -> Result<T, StoreError> {
         let store = self.clone();
-        self.retries.run(action, move || request(&store))
+        self.retry_policy.run(action, move || request(&store))
     }
 
-    /// Writes a part. An existing part is not an error, as it may be from an earlier attempt; the caller reads it back.
+    /// Writes a backup file. An existing one is no error, as it may be from an earlier attempt; the caller reads it back.
     fn put_if_absent(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
         let cause =
             |error: &dyn Display| format!("cannot write {}: {error}", self.full_path(number));
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
-            // Check the earlier files after the write too, because a network share may be unmounted in between.
-            let added = check_earlier_parts(directory, number - self.pending_parts)
+            // Check before and after the write that earlier backup files exist, as a network share may be unmounted
+            // meanwhile.
+            let added = check_earlier_files_exist(directory, number - self.pending_uploads)
                 .and_then(|()| directory::create_file(directory, &file_name(number), bytes))
-                .and_then(|()| check_earlier_parts(directory, number - self.pending_parts));
+                .and_then(|()| check_earlier_files_exist(directory, number - self.pending_uploads));
             let is_transient = self.has_restore_point;
             return added.map_err(|error| StoreError::new(cause(&error), is_transient));
         }
         let path = self.path(number);
-        let put = self.objects.put_opts(&path, payload.clone(), PutMode::Create.into());
+        let put = self.backend.put_opts(&path, payload.clone(), PutMode::Create.into());
         match self.runtime.block_on(put) {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(StoreError::new(cause(&error), self.is_transient(&error))),
@@ -263,7 +268,7 @@ impl Store {
         }
     }
 
-    /// Returns a part's full path, for messages.
+    /// Returns the full path of backup file `number`, for use in messages.
     pub(super) fn full_path(&self, number: u64) -> String {
         format!("{self}/{}", file_name(number))
     }
@@ -280,7 +285,7 @@ impl Store {
             let kind = if may_appear { ErrorKind::Transient } else { ErrorKind::Missing };
             StoreError { cause: format!("{name} is missing"), kind }
         };
-        let object = self.runtime.block_on(self.objects.get(&self.path(number))).map_err(failed)?;
+        let object = self.runtime.block_on(self.backend.get(&self.path(number))).map_err(failed)?;
         if object.meta.size > FILE_BYTES_MAX {
             let cause = format!("{name} is damaged: it is larger than any part");
             return Err(StoreError { cause, kind: ErrorKind::Damaged });
@@ -299,21 +304,21 @@ impl Display for Store {
     }
 }
 
-fn list_directory(path: &std::path::Path) -> io::Result<Listing> {
-    let mut listing = Listing::default();
+fn list_directory(path: &std::path::Path) -> io::Result<LocationListing> {
+    let mut listing = LocationListing::default();
     for name in directory::list_names(path)? {
         listing.backups.extend(BackupName::parse(&name));
         if let Some(number) = parse_file_number(&name)
             && let Some(bytes) = directory::file_size(path, &name)?
         {
-            listing.add_part(number, bytes);
+            listing.add_file(number, bytes);
         }
     }
     Ok(listing)
 }
 
 /// Runs one file system operation of a deletion, with a timeout. A missing path counts as success.
-fn delete_step<T: Default + Send + 'static>(
+fn run_deletion_step<T: Default + Send + 'static>(
     path: PathBuf,
     retries: &RetryPolicy,
     step: fn(&std::path::Path) -> io::Result<T>,
@@ -326,7 +331,7 @@ fn delete_step<T: Default + Send + 'static>(
 
 /// Fails unless backup files 0 and `number - 1` exist. An unmounted network share leaves an empty directory, in which
 /// further files would be useless.
-fn check_earlier_parts(directory: &std::path::Path, number: u64) -> io::Result<()> {
+fn check_earlier_files_exist(directory: &std::path::Path, number: u64) -> io::Result<()> {
     for name in number.checked_sub(1).into_iter().flat_map(|last| [last, 0]).map(file_name) {
         if !directory.join(&name).try_exists()? {
             return Err(io::Error::other(format!(
@@ -337,7 +342,7 @@ fn check_earlier_parts(directory: &std::path::Path, number: u64) -> io::Result<(
     Ok(())
 }
 
-fn directory_of(location: &str) -> Option<PathBuf> {
+fn local_directory_of(location: &str) -> Option<PathBuf> {
     if !location.contains("://") {
         return Some(location.into());
     }
@@ -345,7 +350,7 @@ fn directory_of(location: &str) -> Option<PathBuf> {
 }
 
 fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
-    if let Some(directory) = directory_of(location) {
+    if let Some(directory) = local_directory_of(location) {
         if !std::fs::metadata(&directory)?.is_dir() {
             return Err("not a directory; name the directory that holds the backup's parts".into());
         }
@@ -359,7 +364,7 @@ fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
         "az" => "AZURE_",
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
-    // Installing fails only if a crypto provider is already installed.
+    // Ignore the error, which only means that the process already has a default TLS crypto provider.
     let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
     Ok(object_store::parse_url_opts(&url, env_vars::read_env_vars(prefix)?)?)
 }
@@ -374,8 +379,8 @@ mod tests {
     #[test]
     fn stalled_or_conflicting_upload_is_retried() {
         let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::MAX)).unwrap();
-        let objects = Arc::new(object_store::memory::InMemory::new());
-        let store = Store { objects, directory: None, ..opened };
+        let backend = Arc::new(object_store::memory::InMemory::new());
+        let store = Store { backend, directory: None, ..opened };
         let is_transient = [true, false].map(|it| store.get(0, it).unwrap_err().is_transient());
         assert_eq!(is_transient, [true, false]);
         let answer = |code| {
@@ -403,13 +408,13 @@ mod tests {
         use object_store::throttle::{ThrottleConfig, ThrottledStore};
         let wait_delete_per_call = Duration::from_millis(100);
         let config = ThrottleConfig { wait_delete_per_call, ..Default::default() };
-        let objects = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
+        let backend = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
         let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::ZERO)).unwrap();
-        let store = Store { objects, directory: None, ..opened };
-        // Deleting 35 parts takes longer than the three-second minimum timeout of a single request.
+        let store = Store { backend, directory: None, ..opened };
+        // Deleting 35 files from this slow store exceeds one request's three-second minimum timeout, but must succeed.
         (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
         store.delete_objects().unwrap();
-        assert_eq!(store.list().unwrap().expected_parts, 0);
+        assert_eq!(store.list().unwrap().expected_files, 0);
     }
 
     #[test]

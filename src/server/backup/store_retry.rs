@@ -29,7 +29,7 @@ pub(super) enum ErrorKind {
     Transient,
     /// The store failed or rejected the request, which is not retried. The backup part may be intact.
     Permanent,
-    /// The store reports that the backup part does not exist.
+    /// The store reports that the backup file does not exist.
     Missing,
     /// The file is not a valid backup part.
     Damaged,

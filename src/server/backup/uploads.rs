@@ -16,8 +16,8 @@ const CONCURRENCY_MAX: usize = 16;
 /// An upload slower than this halves the concurrency. Otherwise uploads sharing a slow link would all time out.
 const SLOW_UPLOAD_THRESHOLD: Duration = Duration::from_secs(4);
 
-/// A destination for backup parts. Both methods return the bytes stored since the last call to either.
-pub(super) trait PartSink {
+/// A destination for a backup's files. Both methods return the bytes stored since the last call to either.
+pub(super) trait BackupFileSink {
     /// Starts storing the next backup file, compressed if `packs` is true.
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
     /// Waits until all backup files written so far are durable.
@@ -26,9 +26,9 @@ pub(super) trait PartSink {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum UploadOrder {
-    /// Uploads one part at a time, so that an interrupted backup has no gap and can be continued.
+    /// Uploads one file at a time, so that an interrupted backup has no gap and can be continued.
     Sequential,
-    /// Uploads several parts concurrently, which hides the store's latency.
+    /// Uploads several backup files concurrently, which hides the store's latency.
     Concurrent,
 }
 
@@ -72,13 +72,13 @@ impl Uploads {
     }
 }
 
-impl PartSink for Uploads {
+impl BackupFileSink for Uploads {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
         let stored = self.drain_in_flight(self.concurrency - 1)?;
         let ((done, newest), mut store, started) = (mpsc::channel(), self.store.clone(), now());
         let previous =
             self.last_upload_done.replace(newest).filter(|_| self.order == UploadOrder::Sequential);
-        store.pending_parts = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
+        store.pending_uploads = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
         let upload = move || {
             let file = if packs { compress_file(&part) } else { part };
             if previous.is_some_and(|it| it.recv().is_err()) {
@@ -114,7 +114,7 @@ mod tests {
         let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX));
         let mut uploads = Uploads::new(store.unwrap(), order);
         let early: Result<u64, _> = (0..40).map(|it| uploads.write(it, vec![7; 10], false)).sum();
-        (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().found_parts)
+        (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().found_files)
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Restores a backup's users and settings.
 //!
 //! A live cluster's users and settings are newer than the backup's, and a user may have been deleted on purpose. So
-//! without `--replace-users`, only those that a new cluster lacks are restored.
+//! without `--replace-users`, only unset settings are restored, and users only if `default` is the sole user.
 
 use clap::ArgMatches;
 use sunstar_admin::{UserOperation, UsersAndSettings, validate_setting};
@@ -40,7 +40,7 @@ pub(super) fn restore_users_and_settings(
     if present.settings.is_none() && !std::mem::take(&mut settings).is_empty() {
         log("warning: the backup's settings are left out, because they need cluster version 5");
     }
-    let mut users = missing_users(&metadata.users, &present.users, replaces);
+    let mut users = users_to_restore(&metadata.users, &present.users, replaces);
     if users.is_empty() && metadata.users.iter().any(|line| !present.users.contains(line)) {
         log("the cluster keeps its own users; --replace-users would take the backup's");
     }
@@ -63,7 +63,7 @@ pub(super) fn restore_users_and_settings(
 }
 
 /// Returns the users to restore, with their rules. `backup` and `present` are lines of `ACL LIST`.
-fn missing_users(
+fn users_to_restore(
     backup: &[String],
     present: &[String],
     replaces: bool,
@@ -89,7 +89,7 @@ mod tests {
             |lines: &[&str]| lines.iter().map(|it| format!("user {it}")).collect::<Vec<_>>();
         let backup = lines(&["app on #a ~app:* (+get ~x)", "default on #d +@all"]);
         let names = |present: &[&str], replaces| {
-            let missing = missing_users(&backup, &lines(present), replaces);
+            let missing = users_to_restore(&backup, &lines(present), replaces);
             missing.into_iter().map(|it| it.0).collect::<Vec<_>>()
         };
         assert_eq!(names(&["default on nopass +@all"], false), ["app", "default"]);

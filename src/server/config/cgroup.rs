@@ -38,13 +38,13 @@ impl CgroupLimits {
                 } else {
                     Self { memory_bytes: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
                 };
-                limits.tighten(level);
+                limits.take_lower_limits(level);
             }
         }
         limits
     }
 
-    fn tighten(&mut self, other: Self) {
+    fn take_lower_limits(&mut self, other: Self) {
         let least = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         self.memory_bytes = least(self.memory_bytes, other.memory_bytes);
         self.millicpus = least(self.millicpus, other.millicpus);
@@ -165,7 +165,7 @@ mod tests {
         ];
         let expected = CgroupLimits { memory_bytes: Some(512 << 20), millicpus: Some(2_000) };
         assert_eq!(limits_from_files(&files), expected);
-        // Second case: a process that joined the container's cgroup namespace from outside sees a `/..` path.
+        // The limits are also found by a process that entered the cgroup namespace from outside, and so sees a `/..` path.
         let mut files = files;
         files[0].1 = "0::/../../system.slice\n";
         assert_eq!(limits_from_files(&files), expected);

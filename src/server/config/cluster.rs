@@ -37,7 +37,8 @@ fn parse_node(text: &str) -> Result<NodeInfo, String> {
     };
     let (id, addresses) = text.trim().split_once('=').ok_or_else(|| wrong("no `=`"))?;
     let id: NodeId = id.parse().map_err(|error| wrong(&format!("{error}")))?;
-    let (peer_address, client_address) = parse_pair(addresses).map_err(|cause| wrong(&cause))?;
+    let (peer_address, client_address) =
+        parse_address_pair(addresses).map_err(|cause| wrong(&cause))?;
     Ok(NodeInfo { id, client_address, peer_address })
 }
 
@@ -46,12 +47,12 @@ fn parse_node(text: &str) -> Result<NodeInfo, String> {
 /// # Errors
 /// A message that names the invalid part and the expected format.
 pub(crate) fn parse_addresses(text: &str) -> Result<(String, String), String> {
-    parse_pair(text.trim()).map_err(|cause| {
+    parse_address_pair(text.trim()).map_err(|cause| {
         format!("`{text}`: {cause}; write host:7401/host:7400 (peer/client address)")
     })
 }
 
-fn parse_pair(text: &str) -> Result<(String, String), String> {
+fn parse_address_pair(text: &str) -> Result<(String, String), String> {
     let (peer, client) = text.split_once('/').ok_or("no client address after a `/`")?;
     Ok((parse_address(peer)?, parse_address(client)?))
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
-use sunstar_cli::suggestions::nearest;
+use sunstar_cli::suggestions::closest_name;
 use toml::{Table, Value};
 
 use super::settings::{SETTINGS, Setting, setting_index};
@@ -18,7 +18,7 @@ use super::types::TomlType;
 pub(crate) enum SettingOrigin {
     Default,
     /// The value was recorded in the given data directory at the node's first start.
-    FirstStart(PathBuf),
+    DataDirectory(PathBuf),
     File(PathBuf),
     Environment(String),
     Flag(&'static str),
@@ -28,7 +28,7 @@ impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => write!(f, "default"),
-            Self::FirstStart(path) => write!(f, "first start of {}", path.display()),
+            Self::DataDirectory(path) => write!(f, "first start of {}", path.display()),
             Self::File(path) => write!(f, "file {}", path.display()),
             Self::Environment(name) => write!(f, "environment {name}"),
             Self::Flag(name) => write!(f, "flag --{name}"),
@@ -98,9 +98,9 @@ impl Layers {
 
     /// Adds the group count recorded in the data directory at `path`, because the default depends on the core count,
     /// which may have changed. It overrides only the default, so call this last.
-    pub(crate) fn add_first_start(&mut self, path: &Path, groups: u32) {
+    pub(crate) fn add_stored_group_count(&mut self, path: &Path, groups: u32) {
         let found = setting_index("cluster.groups").expect("a setting of the table");
-        let origin = SettingOrigin::FirstStart(path.to_owned());
+        let origin = SettingOrigin::DataDirectory(path.to_owned());
         self.values[found].get_or_insert(RawValue { text: groups.to_string(), origin });
     }
 
@@ -115,11 +115,11 @@ impl Layers {
         })?;
         for (section, value) in &table {
             let Value::Table(keys) = value else {
-                return Err(unknown_key(path, section));
+                return Err(unknown_key_error(path, section));
             };
             for (key, value) in keys {
                 let name = format!("{section}.{key}");
-                let found = setting_index(&name).ok_or_else(|| unknown_key(path, &name))?;
+                let found = setting_index(&name).ok_or_else(|| unknown_key_error(path, &name))?;
                 let text = to_flag_text(value).ok_or_else(|| ConfigError::InvalidValue {
                     setting: name,
                     text: value.to_string(),
@@ -168,7 +168,7 @@ impl Layers {
     }
 
     /// Builds an error saying that the value of the setting `name` is invalid.
-    pub(super) fn error(&self, name: &str, cause: &str) -> ConfigError {
+    pub(super) fn value_error(&self, name: &str, cause: &str) -> ConfigError {
         let RawValue { text, origin } = self.get(name);
         let (setting, cause) = (name.to_owned(), cause.to_owned());
         ConfigError::InvalidValue { setting, text, origin: origin.to_string(), cause }
@@ -176,7 +176,7 @@ impl Layers {
 
     /// Returns whether a flag, a variable or the file sets the setting `name`.
     pub(super) fn is_set(&self, name: &str) -> bool {
-        !matches!(self.get(name).origin, SettingOrigin::Default | SettingOrigin::FirstStart(_))
+        !matches!(self.get(name).origin, SettingOrigin::Default | SettingOrigin::DataDirectory(_))
     }
 
     /// Returns the explicitly set settings whose values differ in `newer`.
@@ -213,11 +213,11 @@ fn to_flag_text(value: &Value) -> Option<String> {
     }
 }
 
-fn unknown_key(path: &Path, key: &str) -> ConfigError {
-    // Match by the last component, to recognize a key whose section is missing or wrong.
+fn unknown_key_error(path: &Path, key: &str) -> ConfigError {
+    // Look up the part after the last dot, to recognize a setting whose TOML section is missing or wrong.
     let last = key.rsplit('.').next().unwrap_or(key);
     let moved = find_setting(last).map(|it| it.name);
-    let near = || nearest(key, SETTINGS.iter().map(|setting| setting.name));
+    let near = || closest_name(key, SETTINGS.iter().map(|setting| setting.name));
     let hint = match moved.or_else(near) {
         Some(known) => format!("; did you mean `{known}`?"),
         None => "; `sunstar config print` shows every key".to_owned(),
@@ -234,13 +234,13 @@ fn unknown_variable_warning(name: &str, text: &str) -> Option<String> {
     let is_section = |word: &str| SETTINGS.iter().any(|it| it.section().eq_ignore_ascii_case(word));
     let keyed = || find_setting(rest.split_once('_').filter(|(section, _)| is_section(section))?.1);
     let variables: Vec<String> = SETTINGS.iter().map(Setting::env_variable).collect();
-    let near = || nearest(name, variables.iter().map(String::as_str)).map(str::to_owned);
+    let near = || closest_name(name, variables.iter().map(String::as_str)).map(str::to_owned);
     let hint = find_setting(rest).or_else(keyed).map(Setting::env_variable).or_else(near);
     let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
     Some(format!("environment variable {name} is no setting and is ignored{hint}"))
 }
 
-/// Suffixes of the `SUNSTAR_*` variables that are used by the command line, builds, tests and tools.
+/// Suffixes of the `SUNSTAR_*` variables that are not settings, but serve the command line, builds, tests and tools.
 const NON_SETTING_VARIABLES: &[&str] = &[
     "BUG",
     "CACERT",
@@ -311,13 +311,13 @@ mod tests {
     #[test]
     fn first_start_value_overrides_only_the_default() {
         let mut layers = Layers::new();
-        layers.add_first_start(Path::new("data"), 3);
+        layers.add_stored_group_count(Path::new("data"), 3);
         let given = layers.get("cluster.groups");
         assert_eq!(given.text, "3");
         assert_eq!(given.origin.to_string(), "first start of data");
 
         let mut layers = layers_from_file("[cluster]\ngroups = 6").expect("valid");
-        layers.add_first_start(Path::new("data"), 3);
+        layers.add_stored_group_count(Path::new("data"), 3);
         assert_eq!(layers.get("cluster.groups").text, "6", "to be refused by name");
     }
 
@@ -327,7 +327,7 @@ mod tests {
             .expect("valid");
         let mut new = layers_from_file("reactor.smp = 3\nlogging.level = 'info'\nnode.id = 'n2'")
             .expect("valid");
-        new.add_first_start(Path::new("data"), 3);
+        new.add_stored_group_count(Path::new("data"), 3);
         let changes: Vec<&str> = old.changed_settings(&new).map(|setting| setting.name).collect();
         assert_eq!(changes, ["reactor.smp", "reactor.memory"]);
     }

@@ -1,6 +1,6 @@
 //! Parses the log level and log filters.
 
-use sunstar_cli::suggestions::nearest;
+use sunstar_cli::suggestions::closest_name;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -15,7 +15,7 @@ pub(crate) fn parse_filter(text: &str) -> Result<EnvFilter, String> {
         let (module, level) = part.rsplit_once('=').unwrap_or(("", part));
         let is_module = module.is_empty() && (part.contains("::") || part == "sunstar");
         if !is_module && !part.contains('[') && level.parse::<LevelFilter>().is_err() {
-            let near = nearest(&level.to_ascii_lowercase(), LEVELS.into_iter())
+            let near = closest_name(&level.to_ascii_lowercase(), LEVELS.into_iter())
                 .filter(|known| level.to_ascii_lowercase().starts_with(&known[..1]));
             let hint = near.map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
             return Err(format!(

@@ -54,7 +54,7 @@ impl Machine {
     }
 
     fn with_limits(cpus: Vec<usize>, physical: u64, limits: CgroupLimits) -> Self {
-        // Round down, because a core on a fractional CPU quota would be throttled in the middle of its event loop.
+        // Round the CPU quota down, because a core with only part of a CPU would be throttled within its event loop.
         let whole = limits.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
         let cpu_quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
         let memory_bytes = limits.memory_bytes.map_or(physical, |it| it.min(physical));

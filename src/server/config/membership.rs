@@ -21,7 +21,7 @@ pub(crate) struct InitialCluster {
     pub(crate) nodes: Vec<NodeInfo>,
     /// The hash of the cluster's name, its initial nodes and the lane count of `shard_map`.
     pub(crate) identity_hash: Founders,
-    /// The possible numbers of lanes (Raft logs per group) with which the cluster was created.
+    /// The lane counts (Raft logs per group) with which the cluster may have been created.
     pub(crate) lane_counts: InitialLaneCounts,
     pub(crate) group_count: u32,
     /// Whether the group count was derived from this machine's CPU count instead of being configured.
@@ -57,9 +57,10 @@ impl Membership {
             settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));
         };
-        let node = joining_node(local, settings, layers)?;
+        let node = joining_node_info(local, settings, layers)?;
         settings.group_count = None;
-        settings.join_advertised = Some((node.peer_address.clone(), node.client_address.clone()));
+        settings.advertised_addresses =
+            Some((node.peer_address.clone(), node.client_address.clone()));
         let zone = Some(settings.node.zone.clone()).filter(|zone| !zone.is_empty());
         Ok(Self::Joining(JoinConfig { seed_address, node, zone }))
     }
@@ -85,15 +86,15 @@ fn initial_cluster(
     settings: &Settings,
     layers: &Layers,
 ) -> Result<InitialCluster, ConfigError> {
-    if settings.join_advertised.is_some() {
+    if settings.advertised_addresses.is_some() {
         let cause = "it says how a node that joins is reached: add --join, or drop it";
-        return Err(layers.error("cluster.join_as", cause));
+        return Err(layers.value_error("cluster.join_as", cause));
     }
     let is_alone = settings.initial_nodes.is_empty();
     if is_alone && cluster::is_wildcard(&local.client_address) {
         let cause = "clients must be told where to go, and a wildcard is no destination: name \
                      this node as they reach it, --initial-nodes n1=HOST:PORT/HOST:PORT";
-        return Err(layers.error("network.client_addr", cause));
+        return Err(layers.value_error("network.client_addr", cause));
     }
     let node = local.id;
     let nodes = if is_alone { vec![local] } else { settings.initial_nodes.clone() };
@@ -102,7 +103,7 @@ fn initial_cluster(
             "this node, {node}, is not among them: add it, set --node-id, or, if the cluster \
              runs already, --join it instead"
         );
-        return Err(layers.error("cluster.initial_nodes", &cause));
+        return Err(layers.value_error("cluster.initial_nodes", &cause));
     }
     let cores =
         u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
@@ -111,16 +112,16 @@ fn initial_cluster(
         nodes.iter().map(|it| (it.id, if is_alone { "" } else { &it.peer_address[..] })).collect();
     let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
     let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
-        .map_err(|cause| layers.error("cluster.lanes", &cause))?;
+        .map_err(|cause| layers.value_error("cluster.lanes", &cause))?;
     let group_count = settings.group_count.unwrap_or(cores);
     let shard_map = ShardMap::initial(nodes.clone(), group_count)
-        .map_err(|error| layers.error("cluster.groups", &error.to_string()))?;
+        .map_err(|error| layers.value_error("cluster.groups", &error.to_string()))?;
     let shard_map = shard_map.with_lanes(count).map_err(|_| {
         let most = GROUPS_MAX / usize::from(count);
         let cause = format!(
             "{group_count} groups cannot have {count} lanes each: lower --groups to {most} or less"
         );
-        layers.error("cluster.lanes", &cause)
+        layers.value_error("cluster.lanes", &cause)
     })?;
     Ok(InitialCluster {
         nodes,
@@ -138,9 +139,9 @@ fn resolve_lanes(
     nodes: usize,
     settings: &Settings,
 ) -> Result<(u16, Founders), String> {
-    let NodeConfig { data_dir, placement_policy, version_max, .. } = &settings.node;
+    let NodeConfig { data_dir, placement_policy, cluster_version_max, .. } = &settings.node;
     let found = read_identity(data_dir).and_then(|found| lanes.lanes_of(found.cluster));
-    let count = lanes.requested.or(found).unwrap_or(1);
+    let count = lanes.requested_lanes.or(found).unwrap_or(1);
     if let Some(found) = found.filter(|&found| found != count) {
         return Err(format!(
             "the cluster in `{}` began with --lanes {found}, which is fixed at the first start: drop this; \
@@ -164,7 +165,7 @@ fn resolve_lanes(
     if found.is_none() && placement_policy.replicas.is_some_and(|it| u16::from(it) < count) {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
     }
-    if found.is_none() && count > 1 && !version_max.rules().founds_with_lanes() {
+    if found.is_none() && count > 1 && !cluster_version_max.rules().founds_with_lanes() {
         return Err("earlier releases refuse the identity of such a cluster: drop this or --cluster-version-max".to_owned());
     }
     Ok((count, identity))
@@ -182,14 +183,14 @@ fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<
                 "each replica needs a node of its own, and the cluster begins with {nodes}: list more in --initial-nodes, \
                  or drop this and run `sunstar ctl policy --replicas {replicas}` once more have joined"
             );
-            Err(layers.error("cluster.replicas", &cause))
+            Err(layers.value_error("cluster.replicas", &cause))
         }
         _ => Ok(()),
     }
 }
 
 /// Returns a joining node's advertised addresses. `local` has its listen addresses.
-fn joining_node(
+fn joining_node_info(
     local: NodeInfo,
     settings: &Settings,
     layers: &Layers,
@@ -197,19 +198,19 @@ fn joining_node(
     if !settings.initial_nodes.is_empty() {
         let cause = "a node is one of a new cluster's first, or joins one that runs (--join): \
                      drop this, and it is told the nodes, or drop --join";
-        return Err(layers.error("cluster.initial_nodes", cause));
+        return Err(layers.value_error("cluster.initial_nodes", cause));
     }
     if layers.is_set("cluster.groups") {
         let cause = "the cluster that is joined (--join) has its groups already: drop this; \
                      `sunstar ctl join` adds more";
-        return Err(layers.error("cluster.groups", cause));
+        return Err(layers.value_error("cluster.groups", cause));
     }
     if settings.lane_count.is_some() {
         let cause = "the cluster that is joined (--join) has its groups already: drop this; \
                      `sunstar ctl join --lanes` adds groups with several leaders";
-        return Err(layers.error("cluster.lanes", cause));
+        return Err(layers.value_error("cluster.lanes", cause));
     }
-    if let Some((peer_address, client_address)) = settings.join_advertised.clone() {
+    if let Some((peer_address, client_address)) = settings.advertised_addresses.clone() {
         return Ok(NodeInfo { client_address, peer_address, ..local });
     }
     let (client, peer) = ("network.client_addr", "network.peer_addr");
@@ -217,7 +218,7 @@ fn joining_node(
         if cluster::is_wildcard(address) {
             let cause = "others must be told where to go, and a wildcard is no destination: say \
                          how this node is reached, --join-as HOST:PEERPORT/HOST:CLIENTPORT";
-            return Err(layers.error(name, cause));
+            return Err(layers.value_error(name, cause));
         }
     }
     Ok(local)

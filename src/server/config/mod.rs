@@ -67,11 +67,11 @@ impl Config {
         let mut settings = Settings::default();
         for setting in SETTINGS {
             let read = setting.field.set(&mut settings, &layers.get(setting.name).text);
-            read.map_err(|cause| layers.error(setting.name, &cause))?;
+            read.map_err(|cause| layers.value_error(setting.name, &cause))?;
         }
         resources::fit_to_machine(&mut settings.node, layers, machine)?;
         let membership = Membership::resolve(&mut settings, layers)?;
-        check_raft_times(&settings.node, layers)?;
+        check_heartbeat_interval(&settings.node, layers)?;
         ports::check_addresses(&settings, &membership, layers)?;
         security::check_settings(&settings, layers)?;
         Ok(Self { settings, membership })
@@ -116,11 +116,13 @@ impl Config {
             Membership::Initial(first) => {
                 let InitialCluster { identity_hash, group_count, shard_map, .. } = *first.clone();
                 // The `io` crate later rejects another cluster's data directory, and finds the cluster ID for an empty one.
-                let fits = |found: &Superblock| identity_hash.groups_of(found.cluster).is_some();
+                let fits =
+                    |found: &Superblock| identity_hash.initial_group_count(found.cluster).is_some();
                 let (cluster, group_count) = match read_identity(data_dir).filter(fits) {
-                    Some(found) => {
-                        (found.cluster, if found.initial_groups == 0 { 0 } else { group_count })
-                    }
+                    Some(found) => (
+                        found.cluster,
+                        if found.initial_group_count == 0 { 0 } else { group_count },
+                    ),
                     None => (identity_hash.derived_id(group_count), group_count),
                 };
                 ClusterInfo { cluster, group_count, shard_map }
@@ -166,14 +168,14 @@ impl Config {
             Membership::Initial(first) => Some(first),
             Membership::Joining(_) => None,
         };
-        let founding = first.map(|first| FoundingConfig {
+        let bootstrap = first.map(|first| FoundingConfig {
             founders: first.identity_hash,
             groups: (!first.groups_from_cpu_count).then_some(first.group_count),
             state: self.settings.initial_state,
         });
         Ok(NodeConfig {
             cluster,
-            founding,
+            bootstrap,
             initial_lanes: first.map(|first| first.lane_counts.clone()).unwrap_or_default(),
             data_dir,
             shard_map,
@@ -184,7 +186,7 @@ impl Config {
     }
 }
 
-fn check_raft_times(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigError> {
+fn check_heartbeat_interval(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigError> {
     if node.heartbeat_interval.0 * 3 <= node.election_timeout.0 {
         return Ok(());
     }
@@ -192,7 +194,7 @@ fn check_raft_times(node: &NodeConfig, layers: &Layers) -> Result<(), ConfigErro
     let cause = format!(
         "at most a third of the election timeout ({election} ms), or one late heartbeat costs an election"
     );
-    Err(layers.error("raft.heartbeat_interval_ms", &cause))
+    Err(layers.value_error("raft.heartbeat_interval_ms", &cause))
 }
 
 #[cfg(test)]

@@ -21,12 +21,12 @@ pub(super) fn check_addresses(
         if advertised != 0 && advertised != count {
             let cause =
                 format!("{advertised} for {count} addresses of resp.{prefix}addr: write one each");
-            return Err(layers.error(&format!("resp.advertised_{prefix}addr"), &cause));
+            return Err(layers.value_error(&format!("resp.advertised_{prefix}addr"), &cause));
         }
     }
     // Port 0 is not allowed, because the gateway identifies its listeners by their configured addresses.
     if settings.resp_plain_addr.iter().any(|address| address.port() == 0) {
-        return Err(layers.error("resp.plain_addr", "give a port other than 0, such as 6379"));
+        return Err(layers.value_error("resp.plain_addr", "give a port other than 0, such as 6379"));
     }
     check_listeners(settings, layers)?;
     match membership {
@@ -50,7 +50,7 @@ fn check_listeners(
         {
             let cause =
                 format!("this node listens at {taken} already ({other}): give each its own port");
-            return Err(layers.error(name, &cause));
+            return Err(layers.value_error(name, &cause));
         }
     }
     Ok(())
@@ -73,7 +73,7 @@ fn check_ports_not_swapped(
         "the addresses of {id} are exchanged: the one for other nodes comes first, then the one for \
          clients, {id}={client_address}/{peer_address}"
     );
-    Err(layers.error("cluster.initial_nodes", &cause))
+    Err(layers.value_error("cluster.initial_nodes", &cause))
 }
 
 /// Returns whether two listeners cannot bind these addresses at the same time.

@@ -16,7 +16,7 @@ pub(super) fn fit_to_machine(
         node.cpuset.clone_from(&machine.cpus);
     }
     let allowed = machine.check_cpus_allowed(&node.cpuset);
-    allowed.map_err(|cause| layers.error("reactor.cpuset", &cause))?;
+    allowed.map_err(|cause| layers.value_error("reactor.cpuset", &cause))?;
     node.cpu_quota = machine.cpu_quota;
     resolve_overprovisioned(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);
@@ -27,18 +27,18 @@ pub(super) fn fit_to_machine(
             "{cpus} CPUs cannot carry {smp} pinned cores: lower it, widen --cpuset, or give \
              --overprovisioned"
         );
-        return Err(layers.error("reactor.smp", &cause));
+        return Err(layers.value_error("reactor.smp", &cause));
     }
     if node.memory_bytes == 0 {
         node.memory_bytes = machine.memory_bytes / 2;
     } else if node.memory_bytes > machine.memory_bytes {
-        // Round down, so that the size in the message is itself a valid setting.
+        // Round down to whole MiB, so that the size shown in the error is itself a valid `--memory` value.
         let available = byte_size::format(machine.memory_bytes >> 20 << 20);
         let cause = format!(
             "this process may have {available} in all: give less, best half of it, since state is not \
              all that takes memory"
         );
-        return Err(layers.error("reactor.memory", &cause));
+        return Err(layers.value_error("reactor.memory", &cause));
     }
     Ok(())
 }
@@ -57,7 +57,7 @@ fn resolve_overprovisioned(
     if node.overprovisioned {
         if layers.is_set(polling) && node.idle_poll_time_us > 0 {
             let cause = "polling and --overprovisioned exclude each other: drop one";
-            return Err(layers.error(polling, cause));
+            return Err(layers.value_error(polling, cause));
         }
         node.idle_poll_time_us = 0;
     }

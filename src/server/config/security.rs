@@ -18,13 +18,15 @@ pub(super) fn check_settings(settings: &Settings, layers: &Layers) -> Result<(),
         ["tls.key_file", "tls.peer_cert_file", "tls.ca_file", "tls.client_ca_file", "tls.mode"];
     let given = others.into_iter().find(|name| !layers.get(name).text.is_empty());
     match (&settings.tls_cert_file, &settings.tls_ca_file, given) {
-        (None, _, Some(name)) => Err(layers.error(name, "there is no TLS without tls.cert_file")),
+        (None, _, Some(name)) => {
+            Err(layers.value_error(name, "there is no TLS without tls.cert_file"))
+        }
         (Some(_), None, _) => {
             let cause = "also set tls.ca_file, to the authority that signs the nodes";
-            Err(layers.error("tls.cert_file", cause))
+            Err(layers.value_error("tls.cert_file", cause))
         }
         _ if settings.tls_peer_key_file.is_some() && settings.tls_peer_cert_file.is_none() => {
-            Err(layers.error("tls.peer_key_file", "also set tls.peer_cert_file"))
+            Err(layers.value_error("tls.peer_key_file", "also set tls.peer_cert_file"))
         }
         _ => Ok(()),
     }
@@ -59,7 +61,7 @@ pub(super) fn load_tls(
         client_addresses: for_clients.filter(is_named).collect(),
         node_addresses: own.into_iter().filter(is_named).collect(),
         is_single_node: membership.is_single_node(),
-        is_lenient: settings.tls_lenient_peers,
+        allows_nonstandard_peers: settings.tls_lenient_peers,
     };
     NodeTls::load(&files, &requirements).map(Some).map_err(|error| error.to_string())
 }

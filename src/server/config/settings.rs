@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use super::types::{
     ADDRESS_LIST, ADDRESS_PAIR, ADMIN_ADDRESS, ARGUMENT_SIZE, BOOLEAN, BYTE_SIZE, CLUSTER_VERSION,
-    COMMAND_IDS, COMMAND_SIZE, CPUS, Choice, GROUP_BYTES, IO_BACKEND, IntRange, LISTEN_ADDRESS,
-    LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES, LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID, NODE_LIST,
-    Optional, OrDefault, PATH, PORT_KINDS, REACTOR_BACKEND, REPLICAS, SECONDS, SEGMENT_SIZE,
-    SettingType, TEXT, TomlType, ZONE, ZONE_OR_ANY,
+    COMMAND_IDS, COMMAND_SIZE, CPUS, GROUP_BYTE_SIZE, IO_BACKEND, IntRange, KeywordSetting,
+    LISTEN_ADDRESS, LISTEN_ADDRESS_OR_NONE, LISTEN_ADDRESSES, LOG_FILTER, MEMORY_SIZE, Millis,
+    NODE_ID, NODE_LIST, Optional, OrDefault, PATH, PORT_KINDS, REACTOR_BACKEND, REPLICAS, SECONDS,
+    SEGMENT_SIZE, SettingType, TEXT, TomlType, ZONE, ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(super) initial_nodes: Vec<NodeInfo>,
     pub(super) initial_state: InitialState,
     pub(super) join_address: Option<String>,
-    pub(super) join_advertised: Option<(String, String)>,
+    pub(super) advertised_addresses: Option<(String, String)>,
     pub(crate) cluster_name: String,
     pub(super) group_count: Option<u32>,
     pub(super) lane_count: Option<u16>,
@@ -228,7 +228,7 @@ pub static SETTINGS: &[Setting] = &[
         flag: "resp-cross-group",
         placeholder: "POLICY",
         field: &SettingField(
-            Choice(&[
+            KeywordSetting(&[
                 ("atomic", CrossGroupMode::Atomic),
                 ("split", CrossGroupMode::Split),
                 ("refuse", CrossGroupMode::Refuse),
@@ -285,7 +285,7 @@ pub static SETTINGS: &[Setting] = &[
         flag: "initial-cluster-state",
         placeholder: "STATE",
         field: &SettingField(
-            Choice(&[
+            KeywordSetting(&[
                 ("auto", InitialState::Auto),
                 ("new", InitialState::New),
                 ("existing", InitialState::Existing),
@@ -312,7 +312,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.join_as",
         flag: "join-as",
         placeholder: "PEER/CLIENT",
-        field: &SettingField(Optional(ADDRESS_PAIR), |it| &mut it.join_advertised),
+        field: &SettingField(Optional(ADDRESS_PAIR), |it| &mut it.advertised_addresses),
         default: "",
         is_reloadable: false,
         help: "Peer and client address that a joining node advertises, as host:7401/host:7400. \
@@ -385,7 +385,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.max_group_size",
         flag: "max-group-size",
         placeholder: "SIZE",
-        field: &SettingField(Optional(GROUP_BYTES), |it| &mut it.node.group_bytes_max),
+        field: &SettingField(Optional(GROUP_BYTE_SIZE), |it| &mut it.node.group_bytes_max),
         default: "",
         is_reloadable: false,
         help: "Split a group that holds more than this, so that more cores share snapshots, repairs and \
@@ -404,7 +404,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.version_max",
         flag: "cluster-version-max",
         placeholder: "VERSION",
-        field: &SettingField(CLUSTER_VERSION, |it| &mut it.node.version_max),
+        field: &SettingField(CLUSTER_VERSION, |it| &mut it.node.cluster_version_max),
         default: "",
         is_reloadable: false,
         help: "Do not raise the cluster version above this, even if all nodes support a later \
@@ -681,7 +681,7 @@ pub static SETTINGS: &[Setting] = &[
         flag: "tls-mode",
         placeholder: "MODE",
         field: &SettingField(
-            Optional(Choice(&[("allow", Allow), ("prefer", Prefer), ("require", Require)])),
+            Optional(KeywordSetting(&[("allow", Allow), ("prefer", Prefer), ("require", Require)])),
             |it| &mut it.tls_mode,
         ),
         default: "",
@@ -693,7 +693,7 @@ pub static SETTINGS: &[Setting] = &[
         name: "tls.plain_ports",
         flag: "tls-plain-ports",
         placeholder: "PORT,…",
-        field: &SettingField(PORT_KINDS, |it| &mut it.security.plain_ports),
+        field: &SettingField(PORT_KINDS, |it| &mut it.security.plaintext_ports),
         default: "",
         is_reloadable: true,
         help: "Ports that accept plain connections in any mode: client, resp, admin",
@@ -711,7 +711,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "logging.format",
         flag: "log-format",
         placeholder: "FORMAT",
-        field: &SettingField(Choice(&[("text", false), ("json", true)]), |it| &mut it.logs_json),
+        field: &SettingField(KeywordSetting(&[("text", false), ("json", true)]), |it| {
+            &mut it.logs_json
+        }),
         default: "text",
         is_reloadable: false,
         help: "Format of the log on standard error: text or json",

@@ -22,9 +22,9 @@ pub(crate) fn collect_layers(
     add_flags(matches, &mut layers);
     let data_dir = PathBuf::from(layers.get("node.data_dir").text);
     if let Some(found) = read_identity(&data_dir)
-        && found.initial_groups > 0
+        && found.initial_group_count > 0
     {
-        layers.add_first_start(&data_dir, found.initial_groups);
+        layers.add_stored_group_count(&data_dir, found.initial_group_count);
     }
     Ok(layers)
 }
@@ -64,7 +64,7 @@ pub(crate) fn config_path(matches: &ArgMatches) -> Option<PathBuf> {
 
 fn last_config_flag(matches: &ArgMatches) -> Option<&String> {
     let behind = matches.subcommand().and_then(|(_, matches)| last_config_flag(matches));
-    // Not every subcommand has `--config`.
+    // Use the fallible lookup, because not every subcommand defines `--config`.
     behind.or_else(|| matches.try_get_one(CONFIG_FLAG).ok().flatten())
 }
 

@@ -8,7 +8,7 @@ fn test_machine() -> Machine {
     Machine { cpus: vec![0, 1, 4], cpu_quota: None, memory_bytes: 8 << 30 }
 }
 
-fn layers(flags: &[(&str, &str)]) -> Layers {
+fn layers_from_flags(flags: &[(&str, &str)]) -> Layers {
     let mut layers = Layers::new();
     for (name, text) in flags {
         layers.add_flag(&SETTINGS[setting_index(name).expect("known")], text);
@@ -17,7 +17,7 @@ fn layers(flags: &[(&str, &str)]) -> Layers {
 }
 
 fn parse_flags(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
-    Config::from_layers(&layers(flags), &test_machine())
+    Config::from_layers(&layers_from_flags(flags), &test_machine())
 }
 
 fn expect_initial(config: &Config) -> &InitialCluster {
@@ -45,7 +45,7 @@ fn default_is_a_single_node_on_all_cpus() {
 fn cpu_quota_limits_cores_and_implies_overprovisioned() {
     let machine = Machine { cpu_quota: Some(2), ..test_machine() };
     let read = |flags: &[(&str, &str)]| {
-        Config::from_layers(&layers(flags), &machine).expect("valid").settings.node
+        Config::from_layers(&layers_from_flags(flags), &machine).expect("valid").settings.node
     };
     let node = read(&[]);
     assert_eq!((node.smp, node.overprovisioned, node.idle_poll_time_us), (2, true, 0));
@@ -174,7 +174,7 @@ fn more_cores_than_cpus_need_overprovisioning() {
 #[test]
 fn printed_config_round_trips() {
     for flags in [&[][..], &[THREE_NODES, ("reactor.memory", "1GiB")]] {
-        let layers = layers(flags);
+        let layers = layers_from_flags(flags);
         let config = Config::from_layers(&layers, &test_machine()).expect("valid");
         let printed = config.to_toml(&layers);
         let mut reparsed = Layers::new();
@@ -193,7 +193,7 @@ fn printed_config_round_trips() {
 /// Any file content is either parsed or rejected with an error message.
 #[test]
 fn mutated_config_does_not_panic() {
-    let given = layers(&[THREE_NODES, ("reactor.memory", "1GiB")]);
+    let given = layers_from_flags(&[THREE_NODES, ("reactor.memory", "1GiB")]);
     let valid = Config::from_layers(&given, &test_machine()).expect("valid").to_toml(&given);
     let mut random = fastrand::Rng::with_seed(9);
     let (mut accepted, mut refused) = (0, 0);
@@ -265,7 +265,7 @@ fn bare_port_defaults_to_loopback() {
 #[test]
 fn an_empty_value_is_printed_where_it_overrides_a_default() {
     for setting in SETTINGS {
-        let given = layers(&[(setting.name, "")]);
+        let given = layers_from_flags(&[(setting.name, "")]);
         let Ok(config) = Config::from_layers(&given, &test_machine()) else { continue };
         let (printed, mut reparsed) = (config.to_toml(&given), Layers::new());
         reparsed.add_file(Path::new("printed"), &printed).expect("reads back");

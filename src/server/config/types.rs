@@ -75,9 +75,9 @@ impl SettingType<Micros> for Millis {
 }
 
 /// A setting whose value is one of several case-insensitive keywords.
-pub(super) struct Choice<T: 'static>(pub(super) &'static [(&'static str, T)]);
+pub(super) struct KeywordSetting<T: 'static>(pub(super) &'static [(&'static str, T)]);
 
-impl<T: Copy + PartialEq> SettingType<T> for Choice<T> {
+impl<T: Copy + PartialEq> SettingType<T> for KeywordSetting<T> {
     fn kind(&self) -> TomlType {
         TomlType::Text
     }
@@ -139,7 +139,7 @@ pub(super) struct CustomType<T> {
 
 impl<T> CustomType<T> {
     /// Defines a setting type that is written as a TOML string.
-    const fn text(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
+    const fn toml_string(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
         Self { toml_type: TomlType::Text, parse, print }
     }
 }
@@ -169,13 +169,13 @@ pub(super) const BOOLEAN: CustomType<bool> = CustomType {
 };
 
 pub(super) const TEXT: CustomType<String> =
-    CustomType::text(|text| Ok(text.to_owned()), String::clone);
+    CustomType::toml_string(|text| Ok(text.to_owned()), String::clone);
 
 pub(super) const ZONE: CustomType<String> =
     CustomType { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
 
 /// A zone name, or `any`, which is stored as the empty string.
-pub(super) const ZONE_OR_ANY: CustomType<String> = CustomType::text(
+pub(super) const ZONE_OR_ANY: CustomType<String> = CustomType::toml_string(
     |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
     |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
 );
@@ -191,12 +191,12 @@ pub(super) const REPLICAS: CustomType<u8> = CustomType {
 };
 
 pub(super) const SECONDS: CustomType<u32> =
-    CustomType::text(seconds::parse_setting, |&it| seconds::format(it));
+    CustomType::toml_string(seconds::parse_setting, |&it| seconds::format(it));
 
 pub(super) const PATH: CustomType<PathBuf> =
-    CustomType::text(|text| Ok(text.into()), |path| path.display().to_string());
+    CustomType::toml_string(|text| Ok(text.into()), |path| path.display().to_string());
 
-pub(super) const NODE_ID: CustomType<NodeId> = CustomType::text(
+pub(super) const NODE_ID: CustomType<NodeId> = CustomType::toml_string(
     |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
     NodeId::to_string,
 );
@@ -211,7 +211,7 @@ pub(super) const LISTEN_ADDRESS: CustomType<SocketAddr> = CustomType {
     print: SocketAddr::to_string,
 };
 
-pub(super) const LISTEN_ADDRESS_OR_NONE: CustomType<Option<SocketAddr>> = CustomType::text(
+pub(super) const LISTEN_ADDRESS_OR_NONE: CustomType<Option<SocketAddr>> = CustomType::toml_string(
     |text| (text != "none").then(|| LISTEN_ADDRESS.parse(text)).transpose(),
     |address| address.map_or("none".to_owned(), |address| address.to_string()),
 );
@@ -236,7 +236,7 @@ pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESS_LIST: CustomType<Vec<String>> = CustomType::text(
+pub(super) const ADDRESS_LIST: CustomType<Vec<String>> = CustomType::toml_string(
     |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     |addresses| addresses.join(","),
 );
@@ -250,7 +250,7 @@ pub(super) const ADMIN_ADDRESS: CustomType<String> = CustomType {
 };
 
 pub(super) const ADDRESS_PAIR: CustomType<(String, String)> =
-    CustomType::text(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
+    CustomType::toml_string(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
 
 pub(super) const NODE_LIST: CustomType<Vec<NodeInfo>> = CustomType {
     toml_type: TomlType::List,
@@ -278,10 +278,10 @@ pub(super) const COMMAND_IDS: CustomType<Vec<CommandId>> = CustomType {
 };
 
 pub(super) const CPUS: CustomType<Vec<usize>> =
-    CustomType::text(cpu_list::parse, |cpus| cpu_list::format(cpus));
+    CustomType::toml_string(cpu_list::parse, |cpus| cpu_list::format(cpus));
 
 pub(super) const BYTE_SIZE: CustomType<u64> =
-    CustomType::text(byte_size::parse, |&bytes| byte_size::format(bytes));
+    CustomType::toml_string(byte_size::parse, |&bytes| byte_size::format(bytes));
 
 pub(super) const MEMORY_SIZE: CustomType<u64> = CustomType {
     parse: |text| match BYTE_SIZE.parse(text)? {
@@ -291,7 +291,7 @@ pub(super) const MEMORY_SIZE: CustomType<u64> = CustomType {
     ..BYTE_SIZE
 };
 
-pub(super) const GROUP_BYTES: CustomType<u64> = CustomType {
+pub(super) const GROUP_BYTE_SIZE: CustomType<u64> = CustomType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         ..GROUP_BYTES_MIN => {
             Err(format!("at least {}, such as 8GiB", BYTE_SIZE.print(&GROUP_BYTES_MIN)))
@@ -326,7 +326,7 @@ pub(super) const SEGMENT_SIZE: CustomType<u64> = CustomType {
     ..BYTE_SIZE
 };
 
-pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
+pub(super) const IO_BACKEND: KeywordSetting<IoBackend> = KeywordSetting(&[
     ("auto", IoBackend::Auto),
     ("io_uring", IoBackend::IoUring),
     ("epoll", IoBackend::Epoll),
@@ -346,8 +346,8 @@ pub(super) const REACTOR_BACKEND: CustomType<ReactorBackend> = CustomType {
     },
 };
 
-const PORT_KIND: Choice<Port> =
-    Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
+const PORT_KIND: KeywordSetting<Port> =
+    KeywordSetting(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
 
 pub(super) const PORT_KINDS: CustomType<Vec<Port>> = CustomType {
     toml_type: TomlType::List,

@@ -113,7 +113,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     };
     print_or_watch(None, || {
         let operation = |change| PlacementOperation::Backups { change };
-        let changed = change.clone().map(|it| master.ensure_applied(&operation(Some(it))));
+        let changed = change.clone().map(|it| master.ensure_change_applied(&operation(Some(it))));
         let view = changed.transpose().and_then(|_| master.request(&operation(None)));
         view.and_then(|view| render_backups(&view, as_json))
             .unwrap_or_else(|error| CommandOutput::from_error(&error, as_json))

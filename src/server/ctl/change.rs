@@ -145,7 +145,8 @@ impl ChangeCommand {
         self.await_drain(node, &mut timer)?;
         loop {
             match self.submit(&PlacementOperation::RemoveNode { node }) {
-                // Retry: the shard master may not see the drain yet, or must replace an empty group without quorum.
+                // Retry the removal: the shard master may not yet see the node as drained, or may first have to replace
+                // an empty group that has no quorum.
                 Err(error) if error.has_reason(GroupError::UnderWay) && timer.wait() => {}
                 answer => return Ok(answer?),
             }
@@ -157,12 +158,14 @@ impl ChangeCommand {
         self.poll_until_done(timer, |view| {
             let moves = PendingMoves::from_view(view);
             if view.epoch < epoch || !moves.is_done() {
-                return Some(moves.text());
+                return Some(moves.describe());
             }
             // The shard master's own group sends no progress reports, so query its members directly.
             let meta = &view.meta;
-            let settled =
-                self.master.members(meta.group).is_ok_and(|it| has_voters(&it, &meta.members));
+            let settled = self
+                .master
+                .members(meta.group)
+                .is_ok_and(|it| has_exact_voters(&it, &meta.members));
             (!settled)
                 .then(|| format!("{} is moving to {}", meta.group, format_nodes(&meta.members)))
         })
@@ -235,12 +238,12 @@ impl ChangeCommand {
     }
 }
 
-fn invalid_request(message: &str, remedy: &str) -> ChangeError {
+fn invalid_request_error(message: &str, remedy: &str) -> ChangeError {
     ChangeError::new(Failure::general, "invalid", message, remedy)
 }
 
 /// Returns whether the voters are exactly `wanted` and no membership change is pending.
-fn has_voters(members: &GroupMembers, wanted: &[NodeId]) -> bool {
+fn has_exact_voters(members: &GroupMembers, wanted: &[NodeId]) -> bool {
     let mut voters = members.voters.clone();
     voters.sort_unstable();
     voters == wanted && members.outgoing.is_empty() && members.voters_next.is_empty()
@@ -253,13 +256,16 @@ fn parse_group(text: &str) -> Result<GroupId, Failure> {
 fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec<slot_runs::Run>> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
-        invalid_request(&format!("there is no {group}"), "`sunstar ctl groups` lists the groups")
+        invalid_request_error(
+            &format!("there is no {group}"),
+            "`sunstar ctl groups` lists the groups",
+        )
     })?;
     let half = slot_runs::upper_half(&placed.slots);
     if half.is_empty() {
         let count = placed.slot_count;
         let message = format!("{group} has {count} slots, of which half is none");
-        return Err(invalid_request(&message, "name slots, or another group"));
+        return Err(invalid_request_error(&message, "name slots, or another group"));
     }
     Ok(half)
 }

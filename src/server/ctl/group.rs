@@ -82,7 +82,7 @@ impl GroupCommand {
             if !timer.wait() {
                 return Err(timeout_error(&members));
             }
-            match self.request(self.next_request(&timer)) {
+            match self.send_operation(self.next_request(&timer)) {
                 Ok(now) => members = now,
                 Err(error) if error.can_retry() || error.is_no_response() => {}
                 Err(error) if error.has_reason(GroupError::UnderWay) => {}
@@ -122,9 +122,9 @@ impl GroupCommand {
     /// Submits the operation, retrying transient errors until the timeout.
     fn submit(&self, timer: &mut PollTimer) -> Result<GroupMembers, AdminError> {
         loop {
-            match self.request(&self.operation) {
+            match self.send_operation(&self.operation) {
                 Err(error) if error.has_reason(GroupError::NoChange) => {
-                    return self.request(&GroupOperation::Members {});
+                    return self.send_operation(&GroupOperation::Members {});
                 }
                 Err(error) if (error.can_retry() || error.is_no_response()) && timer.wait() => {}
                 answer => return answer,
@@ -132,7 +132,7 @@ impl GroupCommand {
         }
     }
 
-    fn request(&self, operation: &GroupOperation) -> Result<GroupMembers, AdminError> {
+    fn send_operation(&self, operation: &GroupOperation) -> Result<GroupMembers, AdminError> {
         self.client.request_group(self.group, operation)
     }
 }

@@ -30,8 +30,8 @@ use super::watch::{CommandOutput, print_or_watch, watch_interval};
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The maximum age of the problems that nodes report. After waiting this long, all reports postdate the command.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
+/// How stale a node's list of health problems can be. After waiting this long, every node's list is fresh.
+const PROBLEM_REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The names of the health rules that fire when a node is running out of memory.
 const MEMORY_HEALTH_RULES: [&str; 2] = ["memory_full", "memory_high"];
@@ -55,8 +55,8 @@ struct HealthReport {
     /// For each zone, the impact of losing it.
     zone_risks: Vec<ZoneLossImpact>,
     detected: Vec<Finding>,
-    /// Additional problems that the nodes report.
-    reported: Vec<Problem>,
+    /// The health problems that the nodes report themselves, beyond those that this command detected.
+    reported_problems: Vec<Problem>,
     /// The status of each node in `--admin-addr` that responded.
     node_statuses: Vec<NodeStatus>,
     /// Whether the shard master responded, in which case every group's leader was queried.
@@ -65,7 +65,7 @@ struct HealthReport {
     /// The nodes that are down, and hold nothing because they were drained.
     drained_nodes: Vec<NodePlacement>,
     /// The nodes that `--balance on` would rebalance. Empty if the cluster already balances or spreads its keys.
-    balance_candidates: Vec<NodeId>,
+    balanceable_nodes: Vec<NodeId>,
 }
 
 /// Node and group membership according to the shard master and the leaders. A removed node learns of its removal
@@ -85,18 +85,18 @@ impl Membership {
         Self { epoch: view.epoch, nodes, members: BTreeMap::new() }
     }
 
-    fn add(&mut self, placed: &GroupPlacement, actual: &GroupMembers) {
+    fn add_group(&mut self, placed: &GroupPlacement, actual: &GroupMembers) {
         let lists = [&placed.members, &actual.voters, &actual.outgoing, &actual.learners];
         self.members.insert(placed.group, lists.into_iter().flatten().copied().collect());
     }
 
     fn is_removed(&self, node: NodeId, status: &NodeStatus) -> bool {
-        // A node missing from the shard map counts as removed only if its own map is older. Otherwise it may be new.
+        // A node missing from the shard map counts as removed only if it reports an older map. Otherwise it may be new.
         let is_behind = status.json["epoch"].as_u64().is_some_and(|epoch| epoch < self.epoch);
         status.json["removed"] == true || is_behind && !self.nodes.contains(&node)
     }
 
-    fn has_left(&self, node: NodeId, group: GroupId) -> bool {
+    fn has_left_group(&self, node: NodeId, group: GroupId) -> bool {
         self.members.get(&group.base()).is_some_and(|members| !members.contains(&node))
     }
 }
@@ -133,29 +133,30 @@ impl HealthCommand {
             master_responded: true,
             membership: Membership::from_view(&view),
             drained_nodes: drained.cloned().collect(),
-            balance_candidates: balance_candidates(&view, &liveness),
+            balanceable_nodes: balanceable_nodes(&view, &liveness),
             ..HealthReport::default()
         };
         for group in all_groups(&view) {
             let members = self.master.members(group.group);
             findings.detected.extend(check_group(&view, group, &members));
             if let Ok(members) = &members {
-                findings.membership.add(group, members);
+                findings.membership.add_group(group, members);
             }
         }
         let moves = PendingMoves::from_view(&view);
         if !moves.is_done() {
-            findings.detected.push(rules::SLOTS_MOVING.finding("", moves.text()));
+            findings.detected.push(rules::SLOTS_MOVING.finding("", moves.describe()));
         }
         Ok(self.with_node_statuses(findings))
     }
 
     /// Adds the problems that nodes report. If the cluster is healthy but some may be stale, waits for newer reports.
     fn with_reported_problems(&self, mut findings: HealthReport) -> HealthReport {
-        let mut timer = PollTimer::with_timeout(REPORT_AGE_MAX);
+        let mut timer = PollTimer::with_timeout(PROBLEM_REPORT_AGE_MAX);
         loop {
-            findings = findings.with_problems(self.fetch_problems());
-            let is_in_doubt = findings.is_healthy() && findings.reported.iter().any(may_be_stale);
+            findings = findings.with_node_problems(self.fetch_problems());
+            let is_in_doubt = findings.is_healthy()
+                && findings.reported_problems.iter().any(clears_after_startup);
             if !is_in_doubt || !timer.wait() {
                 return findings;
             }
@@ -178,7 +179,7 @@ impl HealthCommand {
         let message = format!("the shard master does not answer: {message}; {remedy}");
         let mut detected = vec![symptom_finding("g0", message)];
         for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
-            detected.push(node_down(*node));
+            detected.push(node_down_finding(*node));
         }
         self.with_node_statuses(HealthReport { detected, ..HealthReport::default() })
     }
@@ -186,7 +187,7 @@ impl HealthCommand {
     /// Builds a partial report while the queried nodes are still loading their data from disk.
     fn check_while_loading(&self, cause: String) -> HealthReport {
         let mut findings = self.with_node_statuses(HealthReport::default());
-        // Loading may have finished since, but the groups were not checked, so do not report the cluster as healthy.
+        // The node may have loaded its data by now, but no group was checked, so do not report the cluster as healthy.
         if findings.detected.is_empty() {
             findings.detected.push(rules::CATCHING_UP.finding("", cause));
         }
@@ -215,7 +216,7 @@ impl HealthCommand {
             .collect();
         for address in &self.master.addresses {
             let answer = status::fetch_status(address, false);
-            // Ignore one unresponsive address per drained node. Match by host, as the shard map has no admin addresses.
+            // A drained node may be down, so ignore one silent address on its host (the shard map has no admin addresses).
             if let Some(at) =
                 ignored.iter().position(|it| answer.is_err() && it == host_of(address))
             {
@@ -233,15 +234,15 @@ impl HealthCommand {
 
 impl HealthReport {
     /// Adds the `problems` that nodes report, except those that this command already found or saw resolved.
-    fn with_problems(mut self, mut problems: Vec<Problem>) -> Self {
+    fn with_node_problems(mut self, mut problems: Vec<Problem>) -> Self {
         problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.is_problem_resolved(problem));
         let drained = self.drained_nodes.iter().map(|it| it.node);
         let drained =
-            drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_text(it)));
+            drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_down_message(it)));
         problems.extend(drained.map(|it| it.to_problem()));
         self.advise_balancing(&mut problems);
-        self.reported = problems;
+        self.reported_problems = problems;
         self
     }
 
@@ -252,7 +253,7 @@ impl HealthReport {
             .filter(|it| MEMORY_HEALTH_RULES.contains(&it.rule.as_str()))
             .collect();
         let has_room = |node| memory_problems.iter().all(|it| !it.nodes.contains(node));
-        if self.balance_candidates.iter().any(has_room) {
+        if self.balanceable_nodes.iter().any(has_room) {
             for problem in &mut memory_problems {
                 problem.remedy = format!("{BALANCING_OFF_HINT} {}", problem.remedy);
             }
@@ -263,7 +264,7 @@ impl HealthReport {
     fn is_problem_resolved(&self, problem: &Problem) -> bool {
         let rule = problem.rule.as_str();
         let was_checked = [rules::SLOTS_MOVING, rules::DRAINED_NODE_DOWN];
-        if rules::is_about_members(rule) || was_checked.iter().any(|it| it.name == rule) {
+        if rules::is_membership_rule(rule) || was_checked.iter().any(|it| it.name == rule) {
             return self.master_responded;
         }
         if rule == rules::NODE_DOWN.name
@@ -276,7 +277,7 @@ impl HealthReport {
         }
         if rule == rules::NO_LEADER.name
             && let Ok(group) = problem.subject.parse()
-            && problem.nodes.iter().all(|&node| self.membership.has_left(node, group))
+            && problem.nodes.iter().all(|&node| self.membership.has_left_group(node, group))
         {
             return true;
         }
@@ -297,22 +298,23 @@ impl HealthReport {
     }
 
     fn is_healthy(&self) -> bool {
-        self.detected.is_empty() && !self.reported.iter().any(fails_check)
+        self.detected.is_empty() && !self.reported_problems.iter().any(fails_health_check)
     }
 
     /// Returns one line per root cause, split into failures (which determine the exit code) and warnings.
-    fn cause_lines(&self) -> (Vec<String>, Vec<String>) {
+    fn root_cause_lines(&self) -> (Vec<String>, Vec<String>) {
         let found = self.detected.iter().map(Finding::to_problem);
-        let mut all: Vec<Problem> = found.chain(self.reported.iter().cloned()).collect();
+        let mut all: Vec<Problem> = found.chain(self.reported_problems.iter().cloned()).collect();
         let summaries = causes::group_by_cause(&mut all);
         let (found, reported) = all.split_at(self.detected.len());
         let (mut failures, mut warnings) = (Vec::new(), Vec::new());
         for summary in summaries {
-            let mut failing = found.iter().chain(reported.iter().filter(|it| fails_check(it)));
+            let mut failing =
+                found.iter().chain(reported.iter().filter(|it| fails_health_check(it)));
             let is_failure = failing.any(|it| it.cause == summary.rule);
             let lines = if is_failure { &mut failures } else { &mut warnings };
             if summary.rule == SYMPTOM_RULE {
-                // Findings without a known common cause are listed individually.
+                // Health findings with no known root cause get one line each, instead of a shared summary line.
                 lines
                     .extend(found.iter().filter(|it| it.cause == SYMPTOM_RULE).map(format_problem));
             } else {
@@ -324,10 +326,13 @@ impl HealthReport {
 
     fn render(&self, as_json: bool) -> CommandOutput {
         let Self { epoch, group_count: groups, node_count: nodes, zone_risks: zones, .. } = self;
-        let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.cause_lines());
+        let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.root_cause_lines());
         let mut text = if as_json {
             let reported = |fail| {
-                self.reported.iter().filter(move |it| fails_check(it) == fail).map(format_problem)
+                self.reported_problems
+                    .iter()
+                    .filter(move |it| fails_health_check(it) == fail)
+                    .map(format_problem)
             };
             let reasons: Vec<_> =
                 finding_messages(&self.detected).into_iter().chain(reported(true)).collect();
@@ -355,8 +360,8 @@ impl HealthReport {
     }
 }
 
-/// Returns whether a reported problem fails the check. Leader problems do not, as every leader was just queried.
-fn fails_check(problem: &Problem) -> bool {
+/// Returns whether a node-reported problem makes `ctl health` fail. Leader problems do not: leaders were just queried.
+fn fails_health_check(problem: &Problem) -> bool {
     let was_asked = [rules::NO_LEADER, rules::AWAITING_MEMBERS, rules::MAJORITY_DOWN];
     let is_critical = problem.severity == Severity::Critical;
     // A node that is catching up counts as unhealthy, because rolling restarts wait on this command.
@@ -365,7 +370,7 @@ fn fails_check(problem: &Problem) -> bool {
 }
 
 /// Returns whether `problem` is of a kind that disappears once nodes have started.
-fn may_be_stale(problem: &Problem) -> bool {
+fn clears_after_startup(problem: &Problem) -> bool {
     let node_rules = [rules::NODE_DOWN, rules::NODE_REFUSED];
     rules::is_status_rule(&problem.rule) || node_rules.iter().any(|it| it.name == problem.rule)
 }
@@ -388,7 +393,7 @@ fn check_liveness(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Finding
         |node: NodeId| view.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&node));
     let missed =
         down_nodes(view, liveness).filter(|it| !is_replaced(it.node) && !is_drained(view, it));
-    missed.map(|node| node_down(node.node.0)).collect()
+    missed.map(|node| node_down_finding(node.node.0)).collect()
 }
 
 fn down_nodes<'a>(
@@ -398,7 +403,7 @@ fn down_nodes<'a>(
     view.nodes.iter().filter(|it| !liveness.contains(&(it.node.0, true)))
 }
 
-fn balance_candidates(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<NodeId> {
+fn balanceable_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<NodeId> {
     let hosts =
         view.nodes.iter().filter(|it| !it.draining && liveness.contains(&(it.node.0, true)));
     let hosts: Vec<_> = hosts.map(|it| it.node).collect();
@@ -416,7 +421,7 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-fn node_down(node: u64) -> Finding {
+fn node_down_finding(node: u64) -> Finding {
     let message = format!("n{node} is down, or not seen by the node that was asked");
     rules::NODE_DOWN.finding(NodeId(node), message)
 }
@@ -427,11 +432,13 @@ fn check_group(
     members: &Result<GroupMembers, AdminError>,
 ) -> Vec<Finding> {
     let wanted = view.outlook.as_ref().map_or(DEFAULT_REPLICAS, |it| it.policy.replicas.into());
-    let replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
+    let target_replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
     match members {
-        Ok(members) => {
-            rules::check_group(&LedGroup { members, target_members: &placed.members, replicas })
-        }
+        Ok(members) => rules::check_group(&LedGroup {
+            members,
+            target_members: &placed.members,
+            target_replicas,
+        }),
         Err(error) => {
             let message = format!("{} has no leader that answers: {}", placed.group, error.text());
             vec![rules::NO_LEADER.finding(placed.group, message)]
@@ -460,7 +467,7 @@ fn check_node_status(
     }
     let replicas = status.groups().filter_map(|it| Some((it, Replica::deserialize(it).ok()?)));
     let (left, hosted): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
-        group["leader"].is_null() && membership.has_left(node, replica.group)
+        group["leader"].is_null() && membership.has_left_group(node, replica.group)
     });
     let mut problems = Vec::new();
     if status.is_catching_up() {
@@ -497,7 +504,7 @@ fn check_awaited_members(group: GroupId, status: &Value) -> Option<Finding> {
     Some(rules::AWAITING_MEMBERS.finding(group, message))
 }
 
-/// Creates a finding without a known cause. A problem that a node reports may explain it.
+/// Creates a health finding for a symptom of unknown cause, which a problem reported by a node may explain.
 fn symptom_finding(subject: &str, message: String) -> Finding {
     Finding { rule: SYMPTOM_RULE, subject: subject.to_owned(), message }
 }
@@ -561,7 +568,8 @@ mod tests {
             let mut status = sample_status(false);
             (status.json["removed"], status.json["epoch"]) = (json!(removed), json!(2));
             let detected = check_node_status("a:1", &Ok(status), &membership);
-            let (causes, _) = HealthReport { detected, ..HealthReport::default() }.cause_lines();
+            let (causes, _) =
+                HealthReport { detected, ..HealthReport::default() }.root_cause_lines();
             assert_eq!(causes.len(), 1, "{causes:?}");
             causes.concat()
         };
@@ -582,7 +590,7 @@ mod tests {
         let code = |rule: &str, severity| {
             let (rule, message) = (rule.to_owned(), "it".to_owned());
             let problem = Problem { rule, severity, message, ..Problem::default() };
-            let shown = HealthReport::default().with_problems(vec![problem]).render(false);
+            let shown = HealthReport::default().with_node_problems(vec![problem]).render(false);
             assert!(shown.text.contains("\n  it"), "{shown:?}");
             shown.code
         };
@@ -605,9 +613,11 @@ mod tests {
                 nodes: vec![NodeId(node)],
                 ..rule.finding(node, "it is full".to_owned()).to_problem()
             };
-            let balance_candidates = balance_candidates(&view, &[(1, true), (2, true)]);
-            let findings = HealthReport { balance_candidates, ..HealthReport::default() };
-            let shown = findings.with_problems(full.iter().map(problem).collect()).render(false);
+            let balance_candidates = balanceable_nodes(&view, &[(1, true), (2, true)]);
+            let findings =
+                HealthReport { balanceable_nodes: balance_candidates, ..HealthReport::default() };
+            let shown =
+                findings.with_node_problems(full.iter().map(problem).collect()).render(false);
             shown.text.contains("--balance on")
         };
         assert!(advises(false, 1, &[1]));
@@ -627,7 +637,7 @@ mod tests {
             let node_statuses = vec![status.clone()];
             let findings =
                 HealthReport { node_statuses, master_responded: true, ..HealthReport::default() };
-            !findings.with_problems(vec![problem]).reported.is_empty()
+            !findings.with_node_problems(vec![problem]).reported_problems.is_empty()
         };
         assert!(!is_kept("node_down", "n2", 1) && is_kept("node_down", "n3", 1));
         assert!(!is_kept("awaiting_members", "g1", 1) && !is_kept("replica_in_doubt", "g1/n1", 1));

@@ -68,7 +68,7 @@ impl ReplaceCommand {
                     return Err(timeout_error(&replacement));
                 }
                 Ok(replacement) => last = Some(replacement),
-                // Retry on `NoChange` too, because the restarted node may not have connected yet.
+                // Also retry on `NoChange` (nothing to replace), because the restarted node may not have connected yet.
                 Err(error)
                     if (error.is_no_response() || error.has_reason(GroupError::NoChange))
                         && timer.polls_left() > 0 => {}

@@ -68,7 +68,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
     Ok(print_or_watch((name == "plan").then(|| watch_interval(matches)).flatten(), || {
         let view = change.take().map_or_else(
             || master.placement(),
-            |it| master.ensure_applied(&it.force_if(is_forced(matches))),
+            |it| master.ensure_change_applied(&it.force_if(is_forced(matches))),
         );
         match view.and_then(|view| render_plan(&master, &view, as_json)) {
             Ok(text) => CommandOutput { text, ..CommandOutput::default() },
@@ -126,7 +126,7 @@ pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<
     let groups: Vec<_> = all_groups(view)
         .map(|it| (it.group, &it.members[..], it.slot_count.try_into().unwrap_or(u16::MAX)))
         .collect();
-    outlook.policy.zone_exposures_of(&groups, &down)
+    outlook.policy.zone_loss_impacts_on(&groups, &down)
 }
 
 fn render_plan(

@@ -53,8 +53,8 @@ fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
 fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     let headings =
         ["NODE", "READY", "CORES", "GROUPS", "LEADS", "COMMANDS", "READS", "STATE BYTES", "STALLS"];
-    let mut nodes = vec![owned_row(headings)];
-    let mut groups = vec![owned_row([
+    let mut nodes = vec![row_from_strs(headings)];
+    let mut groups = vec![row_from_strs([
         "GROUP",
         "NODE",
         "ROLE",
@@ -68,7 +68,7 @@ fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     ])];
     let headings =
         ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
-    let mut lanes = vec![owned_row(headings)];
+    let mut lanes = vec![row_from_strs(headings)];
     let (mut refused, mut errors) = (String::new(), String::new());
     for (_, answer) in answers {
         match answer {
@@ -107,7 +107,7 @@ const CLOCK_SKEW_MAX_US: u64 = 10_000;
 
 type Row<const N: usize = 9> = [String; N];
 
-fn owned_row<const N: usize>(texts: [&str; N]) -> Row<N> {
+fn row_from_strs<const N: usize>(texts: [&str; N]) -> Row<N> {
     texts.map(str::to_owned)
 }
 
@@ -143,7 +143,7 @@ fn epoll_note(status: &NodeStatus) -> Option<String> {
     (count > 0).then(|| format!("n{} runs{part} on epoll, not io_uring\n", status.json["node"]))
 }
 
-/// Describes a peer whose incarnation this node rejects.
+/// Describes a peer that this node rejects because of its incarnation (the ID of its data directory).
 fn rejected_peer_note(status: &NodeStatus, refused: &Value) -> String {
     let text = |key: &str| refused[key].as_str().unwrap_or("-");
     let (reporter, node, incarnation) =

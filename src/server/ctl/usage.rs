@@ -42,7 +42,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         }
         let text = match runs {
             _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),
-            Some(_) => slot_table(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
+            Some(_) => top_slots_table(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
             None => render_summary(&usage),
         };
         CommandOutput { text, ..CommandOutput::default() }
@@ -62,8 +62,8 @@ fn render_summary(usage: &KeyspaceUsage) -> String {
     };
     let tables = [
         render_table(&["GROUP", "BYTES", "COMMANDS/S"], groups),
-        slot_table(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP_N),
-        slot_table(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP_N),
+        top_slots_table(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP_N),
+        top_slots_table(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP_N),
         render_table(&["COMMANDS/S", "SLOT", "HOTTEST KEYS"], usage.hottest.iter().map(hot)),
         render_table(&["BYTES", "SLOT", "DB", "LARGEST KEYS"], usage.largest.iter().map(large)),
     ];
@@ -75,8 +75,8 @@ fn render_summary(usage: &KeyspaceUsage) -> String {
     }
 }
 
-/// Renders a table of up to `count` slots, highest `rank` first.
-fn slot_table(
+/// Renders a table of up to `count` slots, sorted by what the function `rank` returns, highest first.
+fn top_slots_table(
     usage: &KeyspaceUsage,
     title: &str,
     rank: fn(&(u16, u64, u64)) -> Option<u64>,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use sunstar_admin::{
-    EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementOperation, PlacementView,
+    GroupPlacement, GroupProgress, MapHistoryEntry, NodePlacement, PlacementOperation,
+    PlacementView,
 };
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::is_json;
@@ -183,18 +184,18 @@ fn shards_table(view: &PlacementView) -> String {
         rows.push(vec![slots, count, group.group.to_string(), format_nodes(&group.members)]);
     }
     let moving = PendingMoves::from_view(view);
-    format!("epoch {}: {}\n\n{}", view.epoch, moving.text(), render(&rows))
+    format!("epoch {}: {}\n\n{}", view.epoch, moving.describe(), render(&rows))
 }
 
-/// Renders the `last` most recent epochs that the history still holds.
+/// Renders a table of the `last` most recent shard map changes (epochs) that are still recorded.
 fn epochs_table(PlacementView { epoch, history, .. }: &PlacementView, last: usize) -> String {
     let mut rows = vec![header_row(&["EPOCH", "BEGAN", "WHAT", "BY"])];
-    // The history lists only changes, so the first epoch has no entry and no recorded time.
+    // The history lists only shard map changes, so the initial map has no entry and no recorded time.
     let before = history.first().map_or(*epoch, |oldest| oldest.epoch.saturating_sub(1));
     if before == FIRST_EPOCH && history.len() < last {
         rows.push(header_row(&[&FIRST_EPOCH.to_string(), "-", "the first start", "-"]));
     }
-    for EpochView { epoch, at_ms, what, by } in history {
+    for MapHistoryEntry { epoch, at_ms, what, by } in history {
         let by = by.as_deref().unwrap_or("-").to_owned();
         rows.push(vec![epoch.to_string(), format_utc(*at_ms), what.clone(), by]);
     }
@@ -205,13 +206,13 @@ fn epochs_table(PlacementView { epoch, history, .. }: &PlacementView, last: usiz
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PendingMoves {
     /// The number of slots that their destination groups have yet to receive.
-    pub(super) arriving_slots: u64,
+    pub(super) slots_to_receive: u64,
     /// The number of slots that their source groups have yet to release.
-    pub(super) leaving_slots: u64,
-    /// The number of groups that have not started the newest epoch.
+    pub(super) slots_to_release: u64,
+    /// The number of groups that have not yet adopted the newest shard map.
     pub(super) lagging_groups: usize,
     /// The number of groups whose members differ from those in the shard map.
-    pub(super) misplaced_groups: usize,
+    pub(super) groups_to_reconfigure: usize,
     /// The number of groups whose leader has not reported its progress.
     pub(super) unreported_groups: usize,
 }
@@ -224,10 +225,11 @@ impl PendingMoves {
                 moves.unreported_groups += 1;
                 continue;
             };
-            moves.arriving_slots += u64::from(progress.arriving);
-            moves.leaving_slots += u64::from(progress.leaving);
+            moves.slots_to_receive += u64::from(progress.arriving);
+            moves.slots_to_release += u64::from(progress.leaving);
             moves.lagging_groups += usize::from(progress.epoch < view.epoch);
-            moves.misplaced_groups += usize::from(progress.members_epoch < group.members_epoch);
+            moves.groups_to_reconfigure +=
+                usize::from(progress.members_epoch < group.members_epoch);
         }
         moves
     }
@@ -237,14 +239,15 @@ impl PendingMoves {
         self == Self::default()
     }
 
-    pub(super) fn text(self) -> String {
-        let old_groups = if self.leaving_slots == 1 { "its old group" } else { "their old groups" };
+    pub(super) fn describe(self) -> String {
+        let old_groups =
+            if self.slots_to_release == 1 { "its old group" } else { "their old groups" };
         let unreleased = format!("still to be released by {old_groups}");
         let counts = [
-            (self.arriving_slots, "slot", "moving"),
-            (self.leaving_slots, "slot", unreleased.as_str()),
+            (self.slots_to_receive, "slot", "moving"),
+            (self.slots_to_release, "slot", unreleased.as_str()),
             (self.lagging_groups as u64, "group", "on an older shard map"),
-            (self.misplaced_groups as u64, "group", "moving to other nodes"),
+            (self.groups_to_reconfigure as u64, "group", "moving to other nodes"),
             (self.unreported_groups as u64, "group", "without a progress report"),
         ];
         let describe = |(count, noun, state): (u64, &str, &str)| {
@@ -326,7 +329,7 @@ pub(super) mod tests {
                 group(2, &[1], &[(8_192, 16_383)]),
                 group(3, &[2], &[]),
             ],
-            history: vec![EpochView {
+            history: vec![MapHistoryEntry {
                 epoch: 7,
                 at_ms: 1_700_000_000_123,
                 what: "a".to_owned(),
@@ -378,7 +381,7 @@ pub(super) mod tests {
         let listed = |view: &PlacementView, last| -> String {
             epochs_table(view, last).lines().skip(1).map(|row| &row[..1]).collect()
         };
-        let history = vec![EpochView { epoch: 2, ..EpochView::default() }];
+        let history = vec![MapHistoryEntry { epoch: 2, ..MapHistoryEntry::default() }];
         let changed = PlacementView { epoch: 2, history, ..PlacementView::default() };
         assert_eq!([listed(&new, 20), listed(&changed, 2), listed(&changed, 1)], ["1", "12", "2"]);
         let json: serde_json::Value =
@@ -393,7 +396,7 @@ pub(super) mod tests {
         view.groups[0].progress = view.groups[1].progress;
         assert!(PendingMoves::from_view(&view).is_done());
         view.groups[0].members_epoch = 7;
-        assert_eq!(PendingMoves::from_view(&view).text(), "1 group moving to other nodes");
+        assert_eq!(PendingMoves::from_view(&view).describe(), "1 group moving to other nodes");
         view.groups[0].progress = None;
         assert!(!PendingMoves::from_view(&view).is_done());
     }

@@ -34,7 +34,7 @@ pub(crate) fn run_benchmark(
     } else {
         println!("\n{report}");
     }
-    Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.all_succeeded() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Deletes the benchmark's keys by name, since the cluster may also hold user keys. Another signal aborts this.

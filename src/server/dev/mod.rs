@@ -26,7 +26,7 @@ use sunstar_remote::status;
 use super::config::cpu_list;
 use super::config::machine::Machine;
 use folder::ClusterDir;
-use node::{Node, NodePlan};
+use node::{Node, NodeSetup};
 use options::Options;
 pub(super) use options::command;
 use signals::SignalListener;
@@ -136,7 +136,7 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
     eprintln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
     for node in nodes {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
-        let NodePlan {
+        let NodeSetup {
             id, client_address, admin_address, resp_plain_addr, resp_cluster_addr, ..
         } = &node.plan;
         let [plain, cluster] = [resp_plain_addr, resp_cluster_addr]

@@ -16,7 +16,7 @@ use crate::server::config::settings::SETTINGS;
 use crate::server::node::start::EXIT_WITH_PARENT;
 
 pub(crate) struct Node {
-    pub(crate) plan: NodePlan,
+    pub(crate) plan: NodeSetup,
     /// The file that receives the node's standard output and standard error.
     pub(crate) log_path: PathBuf,
     /// The child process, or `None` once its exit has been observed.
@@ -24,7 +24,7 @@ pub(crate) struct Node {
 }
 
 /// A node's files and addresses.
-pub(crate) struct NodePlan {
+pub(crate) struct NodeSetup {
     pub(crate) id: NodeId,
     pub(crate) client_address: String,
     pub(crate) admin_address: String,
@@ -40,7 +40,7 @@ impl Node {
     ///
     /// # Errors
     /// If the current executable cannot be spawned, or the log cannot be written.
-    pub(crate) fn start(plan: NodePlan, io_backend: Option<&str>) -> io::Result<Self> {
+    pub(crate) fn start(plan: NodeSetup, io_backend: Option<&str>) -> io::Result<Self> {
         let log_path = plan.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(std::env::current_exe()?);

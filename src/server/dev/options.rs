@@ -1,9 +1,9 @@
 //! The command line of `sunstar dev`.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
-use sunstar_cli::{is_json, output_flag, whole_seconds};
+use sunstar_cli::{is_json, output_flag, parse_whole_seconds};
 
-use crate::load::command_line::{value_size, warn_of_unused};
+use crate::load::command_line::{parse_value_size, warn_of_ignored_flags};
 
 #[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) once: bool,
     /// Duration of the benchmark; 0 skips it
-    #[arg(long = "duration", value_name = "SECONDS", default_value = "5", value_parser = whole_seconds)]
+    #[arg(long = "duration", value_name = "SECONDS", default_value = "5", value_parser = parse_whole_seconds)]
     pub(crate) duration_s: u64,
     /// Number of outstanding commands in the benchmark
     #[arg(long, value_name = "COUNT", default_value = "256")]
@@ -58,7 +58,7 @@ pub(crate) struct Options {
     #[arg(value_parser = ["put", "append", "get", "mixed"])]
     pub(crate) workload: String,
     /// Size of each value, such as 100 or 1KiB
-    #[arg(long, value_name = "BYTES", default_value = "16", value_parser = value_size)]
+    #[arg(long, value_name = "BYTES", default_value = "16", value_parser = parse_value_size)]
     pub(crate) value_size: usize,
     #[arg(skip)]
     pub(crate) json: bool,
@@ -75,7 +75,7 @@ impl Options {
         let options = Self::from_arg_matches(matches).expect("it has these flags");
         if options.duration_s == 0 {
             let unused = ["in_flight", "connections", "workload", "value_size"];
-            warn_of_unused("sunstar", matches, &unused, "--duration 0 skips the benchmark");
+            warn_of_ignored_flags("sunstar", matches, &unused, "--duration 0 skips the benchmark");
         }
         Self { json: is_json(matches), ..options }
     }

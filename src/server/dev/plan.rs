@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use sunstar_cli::byte_size;
 use sunstar_cli::failure::Failure;
 
-use super::node::NodePlan;
+use super::node::NodeSetup;
 use super::options::Options;
 use super::ports;
 use crate::base::NodeId;
@@ -36,7 +36,7 @@ const PORTS_PER_NODE: u16 = 3;
 ///
 /// # Errors
 /// If the files cannot be read or written, or conflict with the options.
-pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodePlan>, Failure> {
+pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodeSetup>, Failure> {
     let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
@@ -49,7 +49,7 @@ fn config_path(folder: &Path, id: NodeId) -> PathBuf {
     folder.join(format!("{id}.toml"))
 }
 
-fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failure> {
+fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodeSetup, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
@@ -84,7 +84,7 @@ fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodePl
     let admin = settings.node.admin_addr.ok_or_else(|| {
         Failure::usage(format!("{}: network.admin_addr is needed here", path.display()))
     })?;
-    Ok(NodePlan {
+    Ok(NodeSetup {
         id,
         client_address: settings.node.client_addr.to_string(),
         admin_address: admin.to_string(),
@@ -112,7 +112,7 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
     };
     let nodes: Vec<_> = (0..).zip(ids).map(node_info).collect();
     let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
-    let second = second_resp_ports(first, resp)?;
+    let second = second_listener_base_port(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
     let memory = Machine::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
     for (position, node) in (0..).zip(&nodes) {
@@ -147,7 +147,7 @@ fn base_port(options: &Options) -> Result<u16, Failure> {
     Ok(first)
 }
 
-/// Returns the first Redis port, falling back to `others` if the standard Redis ports are taken.
+/// Returns the first of the nodes' Redis ports, or the fallback port `others` if the standard ones are taken.
 fn resp_ports(options: &Options, others: u16) -> u16 {
     match options.resp_port {
         Some(port) if port > 0 => port.min(u16::MAX - NODE_COUNT),
@@ -164,7 +164,7 @@ fn resp_ports(options: &Options, others: u16) -> u16 {
 
 /// Returns the first port for the second kind of Redis listener (plain or cluster). It is not derived from `base` or
 /// `resp`, because the user may have given the following ports to another cluster.
-fn second_resp_ports(base: u16, resp: u16) -> Result<u16, Failure> {
+fn second_listener_base_port(base: u16, resp: u16) -> Result<u16, Failure> {
     let own = base..base + NODE_COUNT * (PORTS_PER_NODE + 1);
     let is_available = |port| !own.contains(&port) && ports::is_free(port);
     if resp == REDIS_PORT && (SECOND_REDIS_PORT..SECOND_REDIS_PORT + NODE_COUNT).all(is_available) {

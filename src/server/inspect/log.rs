@@ -17,7 +17,7 @@ use crate::wal::{
 pub(super) struct CoreLog {
     pub(super) parsed_log: LogView,
     pub(super) recovery_result: Result<RecoveredLog, LogError>,
-    /// The recorded end of the log. `None` without a superblock, which is needed to validate it.
+    /// The log's end as recorded in the end mark file. `None` without a superblock, which is needed to validate it.
     end_mark: Option<EndMark>,
     /// The errors for which individual segment files were excluded from the log.
     pub(super) segment_errors: Vec<LogError>,
@@ -50,7 +50,7 @@ impl CoreLog {
         core: &CoreDirectory,
         superblock: Option<&Superblock>,
     ) -> Result<Self, Failure> {
-        // Read the end mark first. Otherwise a running node could advance it past the segments already read.
+        // Read the log's recorded end first. Otherwise a running node could advance it past the segments already read.
         let end_mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
         let end_mark =
             end_mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
@@ -61,10 +61,9 @@ impl CoreLog {
             bytes_max = bytes_max.max(bytes.len() as u64);
             parsed_log.push(SegmentView::parse(segment, &bytes));
         }
-        let first =
-            parsed_log.segments.iter().find_map(segment_header).map(|header| header.identity);
-        let identity = first.unwrap_or_default();
-        let inferred = LogConfig { identity, segment_bytes: bytes_max, seed: 0 };
+        let first = parsed_log.segments.iter().find_map(segment_header).map(|header| header.owner);
+        let owner = first.unwrap_or_default();
+        let inferred = LogConfig { owner, segment_bytes: bytes_max, seed: 0 };
         let config = superblock.map_or(inferred, |it| it.log_config(core.core));
         let recovery = match &end_mark {
             Some(end_mark) => Recovery::with_end_mark(config, end_mark),
@@ -88,20 +87,20 @@ fn run_log_recovery(
             Err(error) => refused.push(error),
         }
     }
-    refused.extend(feed_segments(core, &mut recovery, &readable)?);
+    refused.extend(recover_segments(core, &mut recovery, &readable)?);
     if let Some(mut second) = recovery.salvage_pass() {
         for segment in &view.segments {
             // Ignore errors, because the first recovery pass has already recorded them.
             _ = second.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?);
         }
-        _ = feed_segments(core, &mut second, &readable)?;
+        _ = recover_segments(core, &mut second, &readable)?;
         recovery = second;
     }
     Ok((recovery.finish(), refused))
 }
 
 /// Feeds segment files to `recovery` in order. Returns the errors of the rejected files.
-fn feed_segments(
+fn recover_segments(
     core: &CoreDirectory,
     recovery: &mut Recovery,
     readable: &[SegmentId],
@@ -200,7 +199,7 @@ fn segment_section(
 }
 
 fn add_header_fields(part: &mut Section, header: &HeaderView) {
-    let LogOwner { cluster, node, incarnation, core } = header.identity;
+    let LogOwner { cluster, node, incarnation, core } = header.owner;
     part.add_field("cluster", format!("{:016x}", cluster.0));
     part.add_field("node", node.to_string());
     part.add_field("incarnation", format!("{:016x}", incarnation.0));
@@ -216,9 +215,9 @@ const BATCH_COLUMNS: &[&str] =
 
 fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
     let starts = batch.number <= view.log_start();
-    let chain = match view.has_predecessor(batch) {
+    let chain = match view.has_previous_batch(batch) {
         true => "ok",
-        // Batches before the log's start were discarded, so a missing predecessor is expected.
+        // The log's first batch has no preceding batch because older ones were discarded, so this is not damage.
         false if starts => "begins",
         false => "broken",
     };

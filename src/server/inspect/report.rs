@@ -19,7 +19,7 @@ pub(super) struct Section {
     tables: Vec<Table>,
     /// Descriptions of the damage found, one sentence each.
     damage: Vec<String>,
-    /// Remarks on harmless anomalies.
+    /// Descriptions of anomalies in the inspected files that do not count as damage.
     notes: Vec<String>,
 }
 
@@ -37,13 +37,13 @@ impl Report {
     }
 
     pub(super) fn to_json(&self, path: &str) -> String {
-        let parts: Vec<Value> = self.sections.iter().map(Section::json).collect();
+        let parts: Vec<Value> = self.sections.iter().map(Section::to_json).collect();
         format!("{}\n", json!({ "path": path, "sound": self.is_intact(), "parts": parts }))
     }
 
     /// Renders the report as text with aligned columns.
     pub(super) fn to_text(&self) -> String {
-        let parts: Vec<String> = self.sections.iter().map(Section::text).collect();
+        let parts: Vec<String> = self.sections.iter().map(Section::to_text).collect();
         let damage: usize = self.sections.iter().map(|part| part.damage.len()).sum();
         let summary = match damage {
             0 => "sound".to_owned(),
@@ -71,26 +71,26 @@ impl Section {
         self.damage.push(message.to_string());
     }
 
-    /// Records a harmless anomaly.
+    /// Adds a note about an anomaly in the inspected files that does not count as damage.
     pub(super) fn add_note(&mut self, message: &impl ToString) {
         self.notes.push(message.to_string());
     }
 
-    fn json(&self) -> Value {
+    fn to_json(&self) -> Value {
         let mut object = Map::new();
         object.insert("name".to_owned(), self.name.as_str().into());
         for (name, value) in &self.fields {
             object.insert((*name).to_owned(), value.clone());
         }
         for table in &self.tables {
-            object.insert(table.name.to_owned(), table.json());
+            object.insert(table.name.to_owned(), table.to_json());
         }
         object.insert("notes".to_owned(), self.notes.clone().into());
         object.insert("damage".to_owned(), self.damage.clone().into());
         object.into()
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let mut text = format!("{}\n", self.name);
         let width = self.fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         for (name, value) in &self.fields {
@@ -100,7 +100,7 @@ impl Section {
         }
         for table in self.tables.iter().filter(|table| !table.rows.is_empty()) {
             text.push('\n');
-            text.push_str(&table.text());
+            text.push_str(&table.to_text());
         }
         for note in &self.notes {
             writeln!(text, "  note: {note}").expect("a string takes all");
@@ -113,7 +113,7 @@ impl Section {
 }
 
 impl Table {
-    fn json(&self) -> Value {
+    fn to_json(&self) -> Value {
         let named = |row: &Vec<Value>| {
             let pairs = self.columns.iter().zip(row);
             pairs.map(|(name, value)| ((*name).to_owned(), value.clone())).collect::<Map<_, _>>()
@@ -121,7 +121,7 @@ impl Table {
         self.rows.iter().map(|row| Value::from(named(row))).collect()
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let heads = self.columns.iter().map(|name| name.replace('_', " ").to_uppercase());
         let rows = self.rows.iter().map(|row| row.iter().map(format_value).collect());
         let lines: Vec<Vec<String>> = std::iter::once(heads.collect()).chain(rows).collect();

@@ -13,7 +13,7 @@ use super::log::CoreLog;
 use super::report::{Report, Section, Table};
 use super::snapshot::{DecodedSnapshot, add_log_position, decode_snapshot};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
-use crate::kv::{Machine, SessionView};
+use crate::kv::{Machine, SessionSummary};
 use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
@@ -72,7 +72,7 @@ fn add_snapshot_sessions(part: &mut Section, found: Option<DecodedSnapshot>) {
 }
 
 fn sessions_table(machine: &Machine) -> Table {
-    let row = |session: SessionView| -> Vec<Value> {
+    let row = |session: SessionSummary| -> Vec<Value> {
         vec![
             session.id.to_string().into(),
             session.last_use.0.into(),
@@ -83,7 +83,7 @@ fn sessions_table(machine: &Machine) -> Table {
     Table {
         name: "sessions_open",
         columns: &["session", "last_use", "lowest_sequence", "results"],
-        rows: machine.session_views().map(row).collect(),
+        rows: machine.session_summaries().map(row).collect(),
     }
 }
 
@@ -101,7 +101,7 @@ fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Inde
     let mut counts = RequestCounts::default();
     for entry in logged.entries.iter().filter(|entry| entry.index > covered) {
         counts.log_entries += 1;
-        // Parse only client frames in command entries. Other entries add only to the entry count.
+        // Only client frames in command entries count as requests. Other entries add only to the entry count.
         let payload = AlignedBuf::copy_of(&entry.payload);
         let asked_for = |frame: &Frame<'_>| {
             entry.kind == 0 && !matches!(frame.kind, FrameKind::Order | FrameKind::Allowance)

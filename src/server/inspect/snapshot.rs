@@ -46,10 +46,10 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
     part.add_field("bytes", bytes.len());
     let Some(decoded) = decode_snapshot(&bytes, &mut part) else { return Ok(part) };
     let DecodedSnapshot { header, chunks, state_machine } = decoded;
-    part.add_field("made_by", header.identity.node.to_string());
-    part.add_field("cluster", format!("{:016x}", header.identity.cluster.0));
-    part.add_field("incarnation", format!("{:016x}", header.identity.incarnation.0));
-    part.add_field("core", header.identity.core.0);
+    part.add_field("made_by", header.creator.node.to_string());
+    part.add_field("cluster", format!("{:016x}", header.creator.cluster.0));
+    part.add_field("incarnation", format!("{:016x}", header.creator.incarnation.0));
+    part.add_field("core", header.creator.core.0);
     add_log_position(&mut part, &header);
     part.add_field("timestamp", header.timestamp.0);
     part.add_field("voters", nodes_json(&header.voters));

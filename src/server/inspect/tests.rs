@@ -71,8 +71,8 @@ fn superblock() -> Vec<u8> {
         cluster,
         node,
         incarnation,
-        cores: 1,
-        initial_groups: 3,
+        core_count: 1,
+        initial_group_count: 3,
         segment_bytes: SEGMENT_BYTES as u64,
         generation: 0,
         log_seed: LOG_SEED,
@@ -101,10 +101,10 @@ fn sample_entry(index: u64) -> EntryRecord {
     EntryRecord { term: Term(2), index: Index(index), timestamp, kind, payload }
 }
 
-/// Builds a log's first segment, in which each closure of `turns` stages one batch.
+/// Builds a log's first segment with one write batch per closure in `turns`, which adds that batch's records.
 fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
-    let mut log = Log::new(LogConfig { identity: LOG_OWNER, segment_bytes, seed: LOG_SEED });
+    let mut log = Log::new(LogConfig { owner: LOG_OWNER, segment_bytes, seed: LOG_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
     log.segments_to_create(&mut wanted);
     for segment in wanted {
@@ -132,7 +132,7 @@ fn sample_snapshot() -> Vec<u8> {
     batch.apply(position, Some(Command { sequence: Sequence(4), operation }));
     let (index, term, timestamp) = machine.applied();
     let header = SnapshotHeader {
-        identity: LOG_OWNER,
+        creator: LOG_OWNER,
         group: G1,
         index,
         term,
@@ -276,7 +276,7 @@ fn copy_and_data_loss_records_are_labeled() {
         &|log| (1..=2).for_each(|index| log.stage_entry(G1, sample_entry(index))),
         &|log| log.stage_data_loss(G1, doubt(LossRecord::LOST_VOTES)),
         &|log| log.stage_data_loss(GroupId(2), doubt(LossRecord::LOST_ALL)),
-        &|log| log.stage_copy(G1, sample_entry(1)),
+        &|log| log.stage_entry_copy(G1, sample_entry(1)),
         &|log| log.stage_loss_repaired(G1),
     ]);
     fs::write(data_dir.path("core-0/segment-0.log"), log).expect("writes");

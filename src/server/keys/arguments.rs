@@ -34,7 +34,7 @@ pub(super) enum KeyCommand {
     Delete,
 }
 
-const VERBS: [(KeyCommand, &str, &str); 4] = [
+const KEY_COMMANDS: [(KeyCommand, &str, &str); 4] = [
     (KeyCommand::Put, "put", "Set a key to a value"),
     (KeyCommand::Append, "append", "Add to the end of a key's value, and print its new length"),
     (KeyCommand::Get, "get", "Print a key's value; into a pipe or file its exact bytes"),
@@ -63,7 +63,7 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
     // Only negative numbers may start with a dash. Otherwise a mistyped option would be written as data.
     let bytes =
         |id| Arg::new(id).value_parser(value_parser!(OsString)).allow_negative_numbers(true);
-    VERBS.into_iter().map(move |(verb, name, about)| {
+    KEY_COMMANDS.into_iter().map(move |(verb, name, about)| {
         let value = bytes("value")
             .value_name("VALUE")
             .help("The value. If it is absent or -, all of standard input; after --, a - is the value itself");
@@ -115,7 +115,8 @@ impl Request {
     /// # Errors
     /// If the key or the value is too long or cannot be read.
     pub(super) fn from_args(name: &str, matches: &ArgMatches) -> Result<Self, String> {
-        let (verb, ..) = VERBS.into_iter().find(|it| it.1 == name).expect("one of `commands`");
+        let (verb, ..) =
+            KEY_COMMANDS.into_iter().find(|it| it.1 == name).expect("one of `commands`");
         let arg_bytes = |id| matches.get_one::<OsString>(id).map(|text| text.as_bytes());
         let key = arg_bytes(KEY_ARG).expect("it is required");
         let key = if matches.get_flag("hex-key") { from_hex(key)? } else { key.to_vec() };

@@ -40,10 +40,10 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
         }
         _ => Outcome::Unreachable(error.to_string()),
     };
-    // Use throwaway clients for the short probes, because a client's connect timeout also applies to its commands.
+    // Try short connection attempts with throwaway clients, as a client's connect timeout also limits its commands.
     let (until, mut span) = (now() + timeout, Duration::from_micros(ports::PROBE_DELAY.0));
     loop {
-        match first_to_answer(targets, span.min(until.saturating_duration_since(now()))) {
+        match first_responsive_target(targets, span.min(until.saturating_duration_since(now()))) {
             Ok(target) => return try_connect(&target, timeout).map_err(failed),
             Err(ConnectError::Unreachable { .. }) => {
                 check_ports(targets).map_err(Outcome::Unreachable)?;
@@ -59,7 +59,7 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
 }
 
 /// Probes all targets in parallel, because a client tries them in turn and a hung node would use up the timeout.
-fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, ConnectError> {
+fn first_responsive_target(targets: &[String], timeout: Duration) -> Result<String, ConnectError> {
     let (sender, answers) = mpsc::channel();
     for target in targets {
         let (sender, target) = (sender.clone(), target.clone());

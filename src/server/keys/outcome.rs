@@ -50,14 +50,14 @@ impl Outcome {
             // A broken pipe is not an error, because a reader such as `head` exits early.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 let code = Failure::general(format!("standard output: {error}")).report();
-                // Only `get` fails here, because a write's exit code must still say whether the write happened.
+                // An output error fails only `get`, because a write's exit code must still say whether the write happened.
                 if matches!(self, Self::Value(_)) {
                     return code;
                 }
             }
             _ => {}
         }
-        self.failure().map_or(ExitCode::SUCCESS, |failure| failure.report())
+        self.to_failure().map_or(ExitCode::SUCCESS, |failure| failure.report())
     }
 
     fn print(&self, output: &mut (impl Write + IsTerminal)) -> io::Result<()> {
@@ -93,7 +93,7 @@ impl Outcome {
         }
     }
 
-    fn failure(&self) -> Option<Failure> {
+    fn to_failure(&self) -> Option<Failure> {
         match self {
             Self::Done | Self::Length(_) | Self::Value(_) => None,
             Self::NotFound => Some(Failure::not_found("no such key")),
@@ -119,7 +119,7 @@ mod tests {
         ] {
             let outcome = Outcome::from(error);
             assert_eq!(outcome.json()["outcome"], name);
-            assert_eq!(outcome.failure().map(|failure| failure.code), Some(code));
+            assert_eq!(outcome.to_failure().map(|failure| failure.code), Some(code));
         }
     }
 }

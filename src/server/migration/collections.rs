@@ -18,7 +18,7 @@ pub(super) fn to_commands<'a>(
     value: &'a Collection,
     expiry_ms: Option<i64>,
 ) -> Commands<'a> {
-    // Clamp the expiry to 1, because 0 means no expiry.
+    // Raise the expiry time to at least 1 ms, because `RESTORE` treats 0 as no expiry.
     let expiry = expiry_ms.map_or(0, |expiry| expiry.max(1)).to_string();
     if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
         let payload = payload::dump_collection(value);
@@ -27,16 +27,18 @@ pub(super) fn to_commands<'a>(
         return Box::new(iter::once(restore));
     }
     // Set the expiry last. If the key expired midway, the remaining elements would never expire.
-    let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, expiry.as_bytes()]));
-    Box::new(iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(expire))
+    let set_expiry = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, expiry.as_bytes()]));
+    Box::new(
+        iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(set_expiry),
+    )
 }
 
 fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a> {
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",
-        Type::Hash if collection.has_deadlines() => {
-            return Box::new(into_transactions(field_commands(key, collection)));
+        Type::Hash if collection.has_expiring_fields() => {
+            return Box::new(into_transactions(hash_field_commands(key, collection)));
         }
         Type::Hash => "HSET",
         Type::SortedSet => "ZADD",
@@ -64,9 +66,9 @@ fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a
 }
 
 /// Returns one command per hash field, because each has its own expiry. An expired field stores nothing.
-fn field_commands<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
-    hash.elements().zip(hash.deadlines()).map(move |([name, value], deadline)| {
-        // This is the latest expiry that `HSETEX` accepts.
+fn hash_field_commands<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+    hash.elements().zip(hash.field_expiries()).map(move |([name, value], deadline)| {
+        // Cap the field's expiry at the latest time that `HSETEX` accepts.
         let expiry = deadline.min((1 << 46) - 1).to_string();
         match deadline {
             0 => call_of([b"HSET", key, name, value]),
@@ -93,6 +95,6 @@ fn into_transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<I
 
 /// Returns the commands that build a stream, batched into transactions because each `XADD` adds only one entry.
 fn stream_commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
-    iter::once(streams::create_empty(key, stream.stream_state()))
-        .chain(into_transactions(streams::fill_commands(key, stream)))
+    iter::once(streams::empty_stream_command(key, stream.stream_state()))
+        .chain(into_transactions(streams::stream_fill_commands(key, stream)))
 }

@@ -44,7 +44,7 @@ fn find_target(options: &mut Options) -> Result<(), Failure> {
 /// Adds advice on cleaning up the keys and the skipped-keys file that a failed import leaves, before a retry.
 fn with_cleanup_hints(mut failure: Failure, options: &Options, report: &Report) -> Failure {
     let needs_empty_target = !(options.flush || options.merge || options.dry_run);
-    if report.may_have_written && needs_empty_target && !failure.has_cleanup_hint {
+    if report.may_have_written_keys && needs_empty_target && !failure.has_cleanup_hint {
         failure.text += ". The target may now hold some of the keys, so also add --flush";
     }
     if let Some(list) = &options.skipped_file {

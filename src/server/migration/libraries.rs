@@ -9,7 +9,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_rdb::payload;
 
 use super::options::Options;
-use super::skipped::{Reason, Skip, SkipLog, SkipOrigin};
+use super::skipped::{SkipLog, SkipOrigin, SkipReason, SkippedItem};
 use super::target::Target;
 
 /// The code of each Redis function library in one source file or server, by library name.
@@ -25,7 +25,7 @@ impl Libraries {
     ///
     /// # Errors
     /// If it is unknown or its payload cannot be read.
-    pub(super) fn apply_command(&mut self, command: &[Vec<u8>]) -> Result<(), Skip> {
+    pub(super) fn apply_command(&mut self, command: &[Vec<u8>]) -> Result<(), SkippedItem> {
         let action = command.get(1).map(|it| it.to_ascii_uppercase()).unwrap_or_default();
         match (&action[..], command) {
             (b"LOAD", [_, _, .., code]) => self.add(code.clone()),
@@ -43,7 +43,7 @@ impl Libraries {
             }
             _ => {
                 let name = [&b"FUNCTION "[..], &action].concat();
-                return Err(Skip { reason: Reason::UnreadableLibrary, name });
+                return Err(SkippedItem { reason: SkipReason::UnreadableLibrary, name });
             }
         }
         Ok(())
@@ -60,7 +60,7 @@ fn library_name(code: &[u8]) -> &[u8] {
     }
 }
 
-/// Keeps the target's libraries equal to those of all sources. Other libraries of the target stay.
+/// Copies the sources' function libraries to the target and keeps them current, leaving its other libraries alone.
 pub(super) struct LibrarySync {
     /// How to handle a library that the target already has: `REPLACE` it, or `ENSURE` that it is identical.
     on_conflict: &'static str,
@@ -69,7 +69,7 @@ pub(super) struct LibrarySync {
     /// Maps a library's code to its encoding for the target, or to `None` once it is reported as skipped.
     encoding_cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     stored_libraries: Libraries,
-    /// Whether the target has been updated since any source's libraries last changed.
+    /// Whether the target cluster has been updated since any source's function libraries last changed.
     is_synced: bool,
 }
 
@@ -84,7 +84,7 @@ impl LibrarySync {
         }
     }
 
-    /// Replaces a source's libraries, and reports those that Sunstar's Lua cannot load.
+    /// Records the function libraries of one import source, and reports those that Sunstar's Lua cannot load.
     pub(super) fn set_libraries(
         &mut self,
         source: usize,
@@ -105,7 +105,7 @@ impl LibrarySync {
         Ok(())
     }
 
-    /// Reports libraries that differ between sources. During a live import, a brief difference is normal.
+    /// Reports function libraries that differ between sources. During a live import, a brief difference is normal.
     pub(super) fn report_differences(&self, skipped: &mut SkipLog) -> Result<(), Failure> {
         let wanted = self.merged_libraries();
         let all = self.by_source.values().flat_map(|libraries| &libraries.0);
@@ -148,7 +148,7 @@ impl LibrarySync {
         Ok(())
     }
 
-    pub(super) fn stored_count(&self) -> usize {
+    pub(super) fn stored_library_count(&self) -> usize {
         self.stored_libraries.0.len()
     }
 
@@ -166,8 +166,8 @@ fn encode_library(code: &[u8]) -> Result<Vec<u8>, String> {
 }
 
 fn skip_library(name: &[u8], cause: &str, skipped: &mut SkipLog) -> Result<(), Failure> {
-    let reason = Reason::BadLibrary(cause.replace(char::is_control, " "));
-    skipped.add(Skip { reason, name: name.to_vec() }, SkipOrigin::Libraries)
+    let reason = SkipReason::BadLibrary(cause.replace(char::is_control, " "));
+    skipped.add(SkippedItem { reason, name: name.to_vec() }, SkipOrigin::Libraries)
 }
 
 #[cfg(test)]

@@ -13,13 +13,13 @@ use sunstar_cli as cli;
 pub(super) struct DatabaseFilter(pub(super) Option<u8>);
 
 impl DatabaseFilter {
-    pub(super) fn all(self) -> impl Iterator<Item = u8> {
+    pub(super) fn selected(self) -> impl Iterator<Item = u8> {
         self.0.map_or(0..DATABASES, |only| only..only + 1)
     }
 
     /// Returns the source database `number` if it is selected for import.
     pub(super) fn find(self, number: u64) -> Option<u8> {
-        self.all().find(|&it| u64::from(it) == number)
+        self.selected().find(|&it| u64::from(it) == number)
     }
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Options {
         required_unless_present = "dry_run"
     )]
     pub(super) target: Vec<String>,
-    /// The cluster that has answered at `target`. All connections of the import must reach it.
+    /// The ID of the cluster found at `target`. Every connection of the import must reach this same cluster.
     #[arg(skip)]
     pub(super) cluster: ClusterId,
     /// Count what would be imported and skipped, and write nothing

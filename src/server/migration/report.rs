@@ -16,11 +16,11 @@ pub(super) struct Report {
     /// The number of replicated write commands, or of keys reread after a keyspace event.
     pub(super) change_count: u64,
     /// Whether a live source was rejecting writes when the import ended. `None` for files.
-    pub(super) source_fenced: Option<bool>,
+    pub(super) source_writes_blocked: Option<bool>,
     /// Whether the import may have written keys to a previously empty target cluster.
-    pub(super) may_have_written: bool,
+    pub(super) may_have_written_keys: bool,
     pub(super) skipped: SkipLog,
-    pub(super) progress: Progress,
+    pub(super) progress: ProgressPrinter,
 }
 
 impl Report {
@@ -30,10 +30,10 @@ impl Report {
             expired_keys: 0,
             library_count: 0,
             change_count: 0,
-            source_fenced: None,
-            may_have_written: false,
+            source_writes_blocked: None,
+            may_have_written_keys: false,
             skipped: SkipLog::new(options.skipped_file.as_deref(), options.skip_unsupported)?,
-            progress: Progress::new(),
+            progress: ProgressPrinter::new(),
         })
     }
 
@@ -46,7 +46,7 @@ impl Report {
                 "expired": expired_keys,
                 "libraries": library_count,
                 "changes": change_count,
-                "fenced": self.source_fenced,
+                "fenced": self.source_writes_blocked,
                 "skipped": skipped.to_json(),
                 "seconds": seconds,
                 "error": failure.map(|failure| &failure.text),
@@ -60,7 +60,7 @@ impl Report {
         if *library_count > 0 {
             println!("function libraries: {library_count}");
         }
-        match self.source_fenced {
+        match self.source_writes_blocked {
             _ if options.dry_run && (failure.is_none() || *imported_keys > 0) => {
                 println!("dry run: found {imported_keys} keys to import");
             }
@@ -80,15 +80,15 @@ const WRITES_BLOCKED_NOTE: &str =
     "Redis refuses writes and the import is complete: point the clients at Sunstar";
 const STILL_WRITABLE_NOTE: &str = "Redis may still accept writes: they are no longer copied";
 
-/// Prints a line to standard error every two seconds, unless it is the same as the last.
-pub(super) struct Progress {
+/// Prints the import's progress to standard error every two seconds, unless the line is unchanged.
+pub(super) struct ProgressPrinter {
     clock: Clock,
     started_at: Time,
     last_printed_at: Time,
     last_line: String,
 }
 
-impl Progress {
+impl ProgressPrinter {
     pub(super) fn new() -> Self {
         let clock = Clock::new();
         let started_at = clock.now();

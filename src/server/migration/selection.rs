@@ -4,7 +4,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Collection, Item, Record, TypeName, Value};
 
 use super::options::DatabaseFilter;
-use super::skipped::{Reason, Skip};
+use super::skipped::{SkipReason, SkippedItem};
 use super::target::{KeyContent, KeyWrite, TargetLimits};
 
 /// The decision on one item of the source: write a key, load a library, or skip the item.
@@ -12,7 +12,7 @@ pub(super) enum ImportAction {
     Write(KeyWrite),
     /// The code of a library of functions.
     Library(Vec<u8>),
-    Skip(Skip),
+    Skip(SkippedItem),
 }
 
 /// The import filter: the databases that the user selected, and the target's limits.
@@ -26,18 +26,18 @@ impl ImportFilter {
     pub(super) fn select_item(self, item: Item) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
-                (Reason::KeyTooLong(self.limits.key_max), b"(too long to show)".to_vec())
+                (SkipReason::KeyTooLong(self.limits.key_bytes_max), b"(too long to show)".to_vec())
             }
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.databases.find(database) {
                     let write = self.select_key(database, key, value, expiry_ms);
                     return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
-                (Reason::OtherDatabase(database), key)
+                (SkipReason::OtherDatabase(database), key)
             }
             Item::Library(code) => return Ok(ImportAction::Library(code)),
-            Item::SkippedLibrary(name) => (Reason::UnreadableLibrary, name),
-            Item::ModuleData(kind) => (Reason::ModuleData, kind.0.into_bytes()),
+            Item::SkippedLibrary(name) => (SkipReason::UnreadableLibrary, name),
+            Item::ModuleData(kind) => (SkipReason::ModuleData, kind.0.into_bytes()),
             Item::SlotImport => {
                 return Err(Failure::general(
                     "the snapshot was taken during a slot migration and holds incomplete slots: \
@@ -45,7 +45,7 @@ impl ImportFilter {
                 ));
             }
         };
-        Ok(ImportAction::Skip(Skip { reason, name }))
+        Ok(ImportAction::Skip(SkippedItem { reason, name }))
     }
 
     /// Decides whether to import or skip a key of a selected database.
@@ -55,18 +55,20 @@ impl ImportFilter {
         key: Vec<u8>,
         value: Value,
         expiry_ms: Option<i64>,
-    ) -> Result<KeyWrite, Skip> {
+    ) -> Result<KeyWrite, SkippedItem> {
         let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
-        let TargetLimits { value_max, supports_collections, cluster_version, .. } = self.limits;
-        let unsupported = |name: &str| Reason::UnsupportedType(TypeName(name.to_owned()));
-        let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
+        let TargetLimits { value_bytes_max, supports_collections, cluster_version, .. } =
+            self.limits;
+        let unsupported = |name: &str| SkipReason::UnsupportedType(TypeName(name.to_owned()));
+        let fits =
+            |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_bytes_max);
         let reason = match (self.key_skip_reason(&key), value) {
             (Some(reason), _) => reason,
             (None, value)
                 if !supports_collections
                     && (database != 0 || matches!(value, Value::Collection(_))) =>
             {
-                Reason::TargetTooOld
+                SkipReason::TargetTooOld
             }
             (None, Value::Collection(stream))
                 if !stream.stream_state().groups.is_empty()
@@ -75,29 +77,31 @@ impl ImportFilter {
                 unsupported("stream with consumer groups (needs cluster version 5)")
             }
             (None, Value::Collection(hash))
-                if hash.has_deadlines() && !cluster_version.rules().has_expiring_fields() =>
+                if hash.has_expiring_fields() && !cluster_version.rules().has_expiring_fields() =>
             {
                 unsupported("hash with expiring fields (needs cluster version 5)")
             }
-            (None, Value::String(value)) if value.len() <= value_max => {
+            (None, Value::String(value)) if value.len() <= value_bytes_max => {
                 return write(key, KeyContent::String(value));
             }
-            (None, Value::Collection(value)) if value.size() <= value_max || fits(&value) => {
+            (None, Value::Collection(value)) if value.size() <= value_bytes_max || fits(&value) => {
                 return write(key, KeyContent::Collection(value));
             }
-            (None, Value::Unsupported(kind)) => Reason::UnsupportedType(kind),
+            (None, Value::Unsupported(kind)) => SkipReason::UnsupportedType(kind),
             (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {
-                Reason::ValueTooLarge(value_max)
+                SkipReason::ValueTooLarge(value_bytes_max)
             }
         };
-        Err(Skip { reason, name: key })
+        Err(SkippedItem { reason, name: key })
     }
 
     /// Returns why the target cannot store a key with this name, or `None` if it can.
-    pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<Reason> {
+    pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<SkipReason> {
         match key.len() {
-            0 if !self.limits.allows_empty_key => Some(Reason::EmptyKey),
-            length if length > self.limits.key_max => Some(Reason::KeyTooLong(self.limits.key_max)),
+            0 if !self.limits.allows_empty_key => Some(SkipReason::EmptyKey),
+            length if length > self.limits.key_bytes_max => {
+                Some(SkipReason::KeyTooLong(self.limits.key_bytes_max))
+            }
             _ => None,
         }
     }

@@ -12,13 +12,13 @@ use sunstar_rdb::{Error, Reader, TypeName};
 
 /// A key or library that is not imported, with the reason.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Skip {
-    pub(super) reason: Reason,
+pub(super) struct SkippedItem {
+    pub(super) reason: SkipReason,
     pub(super) name: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Reason {
+pub(super) enum SkipReason {
     UnsupportedType(TypeName),
     OtherDatabase(u64),
     /// The target's cluster version supports neither collections nor databases other than 0.
@@ -39,25 +39,25 @@ pub(super) enum Reason {
 
 #[derive(Clone, Copy)]
 pub(super) enum SkipOrigin {
-    /// The snapshot of the file or primary with this index.
+    /// The skipped item was in the RDB snapshot of the source file or primary with this index.
     Snapshot(usize),
-    /// The item was found in a write after the snapshot, so the same key may be counted many times.
+    /// The skipped item came from a write after the source's snapshot, so one key may be counted many times.
     LaterWrite,
     /// The merged function libraries of all sources.
     Libraries,
 }
 
 pub(super) struct SkipLog {
-    by_reason: BTreeMap<Reason, SkipCounts>,
+    by_reason: BTreeMap<SkipReason, SkipCounts>,
     file: Option<BufWriter<File>>,
-    may_skip: bool,
+    allows_skipping: bool,
 }
 
 #[derive(Default)]
 struct SkipCounts {
     by_snapshot: BTreeMap<usize, u64>,
     libraries: u64,
-    later_writes: u64,
+    writes_after_snapshot: u64,
     examples: Vec<String>,
 }
 
@@ -65,22 +65,23 @@ const EXAMPLES_MAX: usize = 3;
 const EXAMPLE_BYTES_MAX: usize = 60;
 
 impl SkipLog {
-    pub(super) fn new(list: Option<&Path>, may_skip: bool) -> Result<Self, Failure> {
-        let list = list.map(File::create_new).transpose().map_err(|error| write_error(&error))?;
-        Ok(Self { by_reason: BTreeMap::new(), file: list.map(BufWriter::new), may_skip })
+    pub(super) fn new(list: Option<&Path>, allows_skipping: bool) -> Result<Self, Failure> {
+        let list =
+            list.map(File::create_new).transpose().map_err(|error| skipped_file_error(&error))?;
+        Ok(Self { by_reason: BTreeMap::new(), file: list.map(BufWriter::new), allows_skipping })
     }
 
-    pub(super) fn add(&mut self, skip: Skip, origin: SkipOrigin) -> Result<(), Failure> {
-        let Skip { reason, name } = skip;
+    pub(super) fn add(&mut self, skip: SkippedItem, origin: SkipOrigin) -> Result<(), Failure> {
+        let SkippedItem { reason, name } = skip;
         if let Some(list) = &mut self.file {
             writeln!(list, "{reason}\t{}", quote_key(&name))
-                .map_err(|error| write_error(&error))?;
+                .map_err(|error| skipped_file_error(&error))?;
         }
         let row = self.by_reason.entry(reason).or_default();
         match origin {
             SkipOrigin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
             SkipOrigin::Libraries => row.libraries += 1,
-            SkipOrigin::LaterWrite => row.later_writes += 1,
+            SkipOrigin::LaterWrite => row.writes_after_snapshot += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
             let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));
@@ -92,19 +93,19 @@ impl SkipLog {
         Ok(())
     }
 
-    /// Resets the counts of a snapshot that is about to be replaced.
-    pub(super) fn reset_snapshot(&mut self, snapshot: usize) {
+    /// Resets the counts of items skipped in a source's snapshot, because a newer snapshot is about to replace it.
+    pub(super) fn reset_snapshot_counts(&mut self, snapshot: usize) {
         for row in self.by_reason.values_mut() {
             row.by_snapshot.remove(&snapshot);
         }
     }
 
     pub(super) fn check_skips_allowed(&self) -> Result<(), Failure> {
-        if self.may_skip || self.by_reason.is_empty() {
+        if self.allows_skipping || self.by_reason.is_empty() {
             return Ok(());
         }
         let has_commands =
-            self.by_reason.keys().any(|reason| matches!(reason, Reason::ReplayFailed(_)));
+            self.by_reason.keys().any(|reason| matches!(reason, SkipReason::ReplayFailed(_)));
         let list =
             if self.file.is_some() { "" } else { ", and --skipped-file FILE to list all of it" };
         let advice = if has_commands {
@@ -119,7 +120,7 @@ impl SkipLog {
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        self.file.as_mut().map_or(Ok(()), Write::flush).map_err(|error| write_error(&error))
+        self.file.as_mut().map_or(Ok(()), Write::flush).map_err(|error| skipped_file_error(&error))
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -127,7 +128,7 @@ impl SkipLog {
             json!({
                 "reason": reason.to_string(),
                 "count": row.count(),
-                "changes": row.later_writes,
+                "changes": row.writes_after_snapshot,
                 "examples": row.examples,
             })
         });
@@ -145,8 +146,8 @@ impl fmt::Display for SkipLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (reason, row) in &self.by_reason {
             write!(f, "skipped, {reason}: {}", row.count())?;
-            if row.later_writes > 0 {
-                write!(f, ", and {} later changes", row.later_writes)?;
+            if row.writes_after_snapshot > 0 {
+                write!(f, ", and {} later changes", row.writes_after_snapshot)?;
             }
             writeln!(f, " (such as {})", row.examples.join(", "))?;
         }
@@ -154,7 +155,7 @@ impl fmt::Display for SkipLog {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnsupportedType(kind) => write!(f, "type {kind}"),
@@ -193,7 +194,7 @@ pub(super) fn describe_rdb_error(
     (cause, version.map(remedy))
 }
 
-fn write_error(error: &io::Error) -> Failure {
+fn skipped_file_error(error: &io::Error) -> Failure {
     let exists = error.kind() == io::ErrorKind::AlreadyExists;
     let remedy = if exists { "; remove it, or name a new file" } else { "" };
     Failure::general(format!("cannot write --skipped-file: {error}{remedy}"))

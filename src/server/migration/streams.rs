@@ -15,8 +15,8 @@ use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState
 
 const IDS_PER_COMMAND: usize = 1_000;
 
-/// Returns the commands that fill a stream after `create_empty` has created it, in order.
-pub(super) fn fill_commands<'a>(
+/// Returns the commands that fill a stream after `empty_stream_command` has created it, in order.
+pub(super) fn stream_fill_commands<'a>(
     key: &'a [u8],
     stream: &'a Collection,
 ) -> impl Iterator<Item = Vec<u8>> {
@@ -58,7 +58,7 @@ fn placeholder_ids(stream: &Collection) -> BTreeSet<StreamId> {
 }
 
 /// Returns a `RESTORE` that creates an empty stream with its consumer groups and consumers.
-pub(super) fn create_empty(key: &[u8], state: &StreamState) -> Vec<u8> {
+pub(super) fn empty_stream_command(key: &[u8], state: &StreamState) -> Vec<u8> {
     let bare = |it: &ConsumerGroup| ConsumerGroup {
         name: it.name.clone(),
         consumers: it.consumers.clone(),

@@ -39,28 +39,28 @@ pub(super) struct TargetLimits {
     pub(super) supports_collections: bool,
     pub(super) allows_empty_key: bool,
     pub(super) cluster_version: ClusterVersion,
-    pub(super) key_max: usize,
-    pub(super) value_max: usize,
+    pub(super) key_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
 }
 
 impl TargetLimits {
-    pub(super) const NEWEST: Self = Self {
+    pub(super) const NEWEST_VERSION: Self = Self {
         supports_collections: true,
         allows_empty_key: true,
         cluster_version: ClusterVersion::NEWEST,
-        key_max: LONG_KEY_MAX,
-        value_max: LONG_VALUE_MAX,
+        key_bytes_max: LONG_KEY_MAX,
+        value_bytes_max: LONG_VALUE_MAX,
     };
     const BEFORE_VERSION_4: Self = Self {
         supports_collections: true,
         allows_empty_key: false,
         cluster_version: ClusterVersion::THIRD,
-        key_max: KEY_MAX,
-        value_max: VALUE_MAX,
+        key_bytes_max: KEY_MAX,
+        value_bytes_max: VALUE_MAX,
     };
 }
 
-/// The cluster being imported into. A batch is unordered, so call [`Target::flush`] before writing a key again.
+/// The cluster being imported into. Buffered writes are unordered: call [`Target::flush`] before rewriting a key.
 #[derive(Default)]
 pub(super) struct Target {
     /// The connection to the target, or `None` in a dry run.
@@ -76,7 +76,7 @@ pub(super) struct Target {
 
 pub(super) const BATCH_KEYS_MAX: usize = 16 << 10;
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
-const PENDING_CHECKS_MAX: usize = 256;
+const PENDING_ACL_CHECKS_MAX: usize = 256;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
@@ -88,10 +88,10 @@ impl Target {
 
     /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
     pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
-        let Some(client) = &mut self.client else { return Ok(TargetLimits::NEWEST) };
+        let Some(client) = &mut self.client else { return Ok(TargetLimits::NEWEST_VERSION) };
         let cluster_version = version::probe_data_types(client)?;
         if cluster_version.rules().has_long_values() {
-            return Ok(TargetLimits { cluster_version, ..TargetLimits::NEWEST });
+            return Ok(TargetLimits { cluster_version, ..TargetLimits::NEWEST_VERSION });
         }
         let supports_collections = cluster_version.rules().has_collections();
         Ok(TargetLimits { supports_collections, ..TargetLimits::BEFORE_VERSION_4 })
@@ -101,7 +101,7 @@ impl Target {
     /// reads, which need the same permissions but change nothing.
     pub(super) fn check_permission(&mut self, mut write: KeyWrite) -> Result<(), Failure> {
         let Some(client) = &mut self.client else { return Ok(()) };
-        // `SLOTHASH` is allowed only to a user with access to all commands and keys.
+        // Test whether the user is restricted: the internal `SLOTHASH` command needs access to all commands and keys.
         let probe = || client.query(b"k", &[b"SLOTHASH"]).is_err();
         if !*self.is_user_restricted.get_or_insert_with(probe) {
             return Ok(());
@@ -112,7 +112,7 @@ impl Target {
         for call in write.commands().filter(|call| call.len() <= VALUE_MAX) {
             self.pending_acl_checks
                 .push((write.key.clone(), Scope::of(write.database).around(&call)));
-            if self.pending_acl_checks.len() >= PENDING_CHECKS_MAX {
+            if self.pending_acl_checks.len() >= PENDING_ACL_CHECKS_MAX {
                 self.finish_acl_checks()?;
             }
         }
@@ -125,7 +125,7 @@ impl Target {
         let commands = checks.iter().map(|(key, call)| Command::Call { key, call, reads: true });
         let tickets: Result<Vec<_>, _> = commands.map(|command| client.submit(command)).collect();
         for ((key, _), ticket) in checks.iter().zip(tickets.map_err(Failure::general)?) {
-            // These writes were sent as reads, so all are rejected. `Malformed` means that a permission is missing.
+            // The writes were marked read-only to test permissions, so all fail. `Malformed` means a missing permission.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
                 return Err(Failure::general(format!(
                     "the target would refuse {}, and is unchanged: extend the rights of its user",
@@ -142,8 +142,8 @@ impl Target {
         options: &Options,
         databases: DatabaseFilter,
     ) -> Result<(), Failure> {
-        for database in databases.all().filter(|_| !options.merge) {
-            // Count keys even with `--flush`, so that a denied database is detected before another one is emptied.
+        for database in databases.selected().filter(|_| !options.merge) {
+            // Count keys even with `--flush`, so that missing access to one database is found before another is emptied.
             if !self.occupied_slots(database)?.is_empty() && !options.flush {
                 let merge = if options.url().is_some() { "" } else { ", or --merge to keep them" };
                 return Err(Failure::general(format!(
@@ -218,11 +218,11 @@ impl Target {
 
     /// Returns the number of keys in `databases`, or `None` if they cannot be counted.
     pub(super) fn count_keys(&mut self, databases: DatabaseFilter) -> Option<u64> {
-        databases.all().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
+        databases.selected().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
     }
 
     /// Counts how many of the (database, key) pairs are definitely absent from the target.
-    pub(super) fn count_absent(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
+    pub(super) fn count_absent_keys(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
         let Some(client) = &mut self.client else { return Ok(0) };
         let submit = |(database, key): &(u8, Vec<u8>)| {
             let call = &Scope::of(*database).around(&call_of([&b"EXISTS"[..], key]));
@@ -348,7 +348,7 @@ impl KeyWrite {
         Failure::general(format!("the import is incomplete; cannot write {key}: {cause}"))
     }
 
-    /// Submits the write's commands one by one, waiting for all but the last, whose ticket it returns.
+    /// Submits this write's commands one by one, awaiting all but the last. Returns the last one's ticket.
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
         let Self { database, ref key, expiry_ms, .. } = *self;
         if let (KeyContent::String(value), 0, None) = (&self.content, database, expiry_ms) {

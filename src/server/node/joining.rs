@@ -61,7 +61,7 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
                     cluster_id: cluster.unwrap_or_default(),
                     memory_max: config.settings.node.memory_bytes,
                     may_change_address: kept.is_some(),
-                    is_added: false,
+                    is_node_added: false,
                 }
                 .run()?
             }
@@ -110,7 +110,8 @@ fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failu
         Ok(Ok(told)) if told.cluster == kept.cluster && told.map.epoch > kept.map.epoch => told,
         _ => return Ok(kept),
     };
-    let was_removed = || kept.map.node(me).is_none() || is_removed_after(kept.map.epoch, joining);
+    let was_removed =
+        || kept.map.node(me).is_none() || is_removed_after_epoch(kept.map.epoch, joining);
     if told.map.node(me).is_some() && was_removed() {
         return Err(Failure::general(format!(
             "this data directory is that of an earlier {me}, which was removed from the cluster: \
@@ -121,7 +122,7 @@ fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failu
 }
 
 /// Returns whether the shard master promptly confirms that this node's ID was removed after `epoch`.
-fn is_removed_after(epoch: u64, joining: &JoinConfig) -> bool {
+fn is_removed_after_epoch(epoch: u64, joining: &JoinConfig) -> bool {
     let operation = PlacementOperation::History { last: usize::MAX };
     let body = serde_json::to_string(&operation).expect("an operation is plain data");
     let removal = Reason::RemoveNode(joining.node.id).to_string();
@@ -159,7 +160,7 @@ struct JoinAttempt<'a> {
     memory_max: u64,
     /// Whether the node was a member before, in which case it may change its addresses.
     may_change_address: bool,
-    is_added: bool,
+    is_node_added: bool,
 }
 
 impl JoinAttempt<'_> {
@@ -198,13 +199,13 @@ impl JoinAttempt<'_> {
         }
         self.cluster_id = fetched.cluster;
         let me = &self.config.node;
-        if !self.is_added {
+        if !self.is_node_added {
             self.check_no_conflict(&fetched.map)?;
         }
         if is_in_shard_map(&fetched.map, me) {
             return Ok(Ok(fetched));
         }
-        if self.is_added {
+        if self.is_node_added {
             return Ok(Err("the node that was asked does not know yet of this one".to_owned()));
         }
         let wait_reason = match self.request_add_node() {
@@ -216,7 +217,7 @@ impl JoinAttempt<'_> {
                 _ => return Err(Failure::general(AdminError::Refused(refusal).text())),
             },
         };
-        self.is_added = wait_reason.is_none();
+        self.is_node_added = wait_reason.is_none();
         Ok(Err(wait_reason.unwrap_or_else(|| "it was added".to_owned())))
     }
 

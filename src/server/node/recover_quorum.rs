@@ -9,7 +9,7 @@ use sunstar_cli::{bool_flag, value_flag};
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
-use crate::io::{OfflineNode, Survivor, VoterOverride};
+use crate::io::{OfflineNode, SurvivingReplica, VoterOverride};
 use crate::placement::{META, ShardMap, slots_text};
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
@@ -71,7 +71,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
             format_nodes(&voters)
         )));
     }
-    for Survivor { group, .. } in survivors {
+    for SurvivingReplica { group, .. } in survivors {
         let forced = node.force_voters(group, &voter_override).map_err(Failure::general)?;
         tracing::warn!(
             %group,
@@ -91,9 +91,9 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
 }
 
 /// Prints which slots may have lost data, as far as this node knows, and what will happen to them.
-fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
+fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
     let groups = || survivors.iter().filter(|it| it.group.lane() == 0);
-    for Survivor { group, slots, .. } in groups().filter(|it| it.group != META) {
+    for SurvivingReplica { group, slots, .. } in groups().filter(|it| it.group != META) {
         let mut slots = slots.clone();
         map.owned_slots(*group).iter().for_each(|slot| slots.insert(slot));
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
@@ -107,7 +107,7 @@ fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
              owner. `sunstar ctl epochs` then lists all slots that may have lost data."
         );
     }
-    for Survivor { group, version, .. } in older {
+    for SurvivingReplica { group, version, .. } in older {
         println!(
             "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
              only from version 4 on. If this node missed a move, a slot may have two owners or none. \
@@ -117,7 +117,10 @@ fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
     }
 }
 
-fn abandoned_groups(matches: &ArgMatches, local: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
+fn abandoned_groups(
+    matches: &ArgMatches,
+    local: &[SurvivingReplica],
+) -> Result<Vec<GroupId>, Failure> {
     let groups: Vec<GroupId> =
         matches.get_many(ABANDON_FLAG).into_iter().flatten().copied().collect();
     for &group in &groups {
@@ -138,8 +141,8 @@ fn abandoned_groups(matches: &ArgMatches, local: &[Survivor]) -> Result<Vec<Grou
 /// Returns the replicas of the groups in `--group`, including all lanes (Raft logs) of a multi-leader group.
 fn selected_replicas(
     matches: &ArgMatches,
-    survivors: Vec<Survivor>,
-) -> Result<Vec<Survivor>, Failure> {
+    survivors: Vec<SurvivingReplica>,
+) -> Result<Vec<SurvivingReplica>, Failure> {
     let named: Vec<&String> = matches.get_many(GROUP_FLAG).expect("required").collect();
     if named == ["all"] {
         return Ok(survivors);
@@ -157,8 +160,8 @@ fn selected_replicas(
     Ok(survivors.into_iter().filter(|survivor| groups.contains(&survivor.group.base())).collect())
 }
 
-fn describe_replica(survivor: &Survivor) -> String {
-    let Survivor { group, term, last_index, last_term, configuration, .. } = survivor;
+fn describe_replica(survivor: &SurvivingReplica) -> String {
+    let SurvivingReplica { group, term, last_index, last_term, configuration, .. } = survivor;
     let mut text = format!(
         "{group}: term {term}, last entry {last_index} of term {last_term}, voters {}",
         format_nodes(&configuration.voters)

@@ -24,11 +24,11 @@ pub(super) struct ConfigSources {
 /// The largest file that is watched for changes. Larger files are rejected when loaded anyway.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
-pub(super) struct LiveSettings {
+pub(super) struct SettingsReloader {
     sources: ConfigSources,
-    set_filter: SetLogFilter,
+    log_filter_setter: SetLogFilter,
     /// Whether `CONFIG SET loglevel` has overridden the configured log level.
-    has_log_override: bool,
+    has_log_level_override: bool,
     /// The settings at startup, which stay in effect unless they are reloadable.
     startup_layers: Layers,
     /// The configuration as of the last reload.
@@ -39,13 +39,13 @@ pub(super) struct LiveSettings {
     password_watch: FileWatch,
 }
 
-impl LiveSettings {
+impl SettingsReloader {
     /// Loads the initial security settings. Also returns them, and the credentials for contacting other nodes at startup.
     pub(super) fn start(
         sources: ConfigSources,
         startup_layers: Layers,
         config: Config,
-        set_filter: SetLogFilter,
+        log_filter_setter: SetLogFilter,
     ) -> Result<(Self, Security, Access), String> {
         let tls_watch = FileWatch::new(config.settings.tls_files().as_ref());
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
@@ -53,8 +53,8 @@ impl LiveSettings {
         warn_of_certificates(&security);
         let running = Self {
             sources,
-            set_filter,
-            has_log_override: false,
+            log_filter_setter,
+            has_log_level_override: false,
             startup_layers,
             config,
             security: security.clone(),
@@ -100,11 +100,14 @@ impl LiveSettings {
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.auth_policy.initial_password.is_some()
             && security.auth_policy.initial_password.is_none();
-        fixed.chain(overridden).chain(is_password_gone.then(UnappliedSetting::password)).collect()
+        fixed
+            .chain(overridden)
+            .chain(is_password_gone.then(UnappliedSetting::password_ignored))
+            .collect()
     }
 }
 
-impl Reload for LiveSettings {
+impl Reload for SettingsReloader {
     fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String> {
         let ConfigSources { file, flags, machine } = &self.sources;
         let newer = sources::collect_layers(file.as_deref(), flags).map_err(|it| it.to_string())?;
@@ -113,8 +116,8 @@ impl Reload for LiveSettings {
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, _) = config.load_security()?;
         self.check_cert_compatible(&config, &security)?;
-        if !self.has_log_override {
-            (self.set_filter)(&config.settings.log_level);
+        if !self.has_log_level_override {
+            (self.log_filter_setter)(&config.settings.log_level);
         }
         warn_of_certificates(&security);
         let unchanged = self.unapplied_changes(&newer, &security);
@@ -125,20 +128,20 @@ impl Reload for LiveSettings {
     }
 
     fn set_log_filter(&mut self, filter: &str) {
-        self.has_log_override = true;
-        (self.set_filter)(filter);
+        self.has_log_level_override = true;
+        (self.log_filter_setter)(filter);
         tracing::info!(target: "sunstar::audit", filter, "loglevel has set the filter of the log");
     }
 
     /// Reloads changed certificates, but not the configuration file, which may hold edits meant for later.
     fn renew(&mut self) -> Option<Security> {
-        if self.password_watch.has_settled_change() {
+        if self.password_watch.has_stable_change() {
             self.password_watch.mark_accepted();
             tracing::warn!(
                 "the password file has changed, which changes no password: use `sunstar ctl user set`"
             );
         }
-        if !self.tls_watch.has_settled_change() {
+        if !self.tls_watch.has_stable_change() {
             return None;
         }
         let renewed = self.config.load_tls().and_then(|tls| {
@@ -181,11 +184,11 @@ fn warn_of_certificates(security: &Security) {
 struct FileWatch {
     paths: Vec<PathBuf>,
     /// The hash of the files in use. It is computed before they are loaded, so that no change is missed.
-    active_hash: u64,
-    /// The hash of the files at the last check.
+    loaded_hash: u64,
+    /// The hash of the watched files' contents when they were last checked for changes.
     last_seen_hash: u64,
     /// The hash of the files last rejected. They are still retried, because a certificate may not be valid yet.
-    rejected_hash: Option<u64>,
+    rejected_content_hash: Option<u64>,
 }
 
 impl FileWatch {
@@ -195,23 +198,23 @@ impl FileWatch {
 
     fn from_paths<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
         let paths: Vec<_> = paths.into_iter().cloned().collect();
-        let active_hash = hash_files(&paths);
-        Self { paths, active_hash, last_seen_hash: active_hash, rejected_hash: None }
+        let loaded_hash = hash_files(&paths);
+        Self { paths, loaded_hash, last_seen_hash: loaded_hash, rejected_content_hash: None }
     }
 
     /// Returns whether the files have changed and are stable since the last check, as a half-written CA file may parse.
-    fn has_settled_change(&mut self) -> bool {
+    fn has_stable_change(&mut self) -> bool {
         let before = std::mem::replace(&mut self.last_seen_hash, hash_files(&self.paths));
-        self.last_seen_hash == before && self.last_seen_hash != self.active_hash
+        self.last_seen_hash == before && self.last_seen_hash != self.loaded_hash
     }
 
     const fn mark_accepted(&mut self) {
-        (self.active_hash, self.rejected_hash) = (self.last_seen_hash, None);
+        (self.loaded_hash, self.rejected_content_hash) = (self.last_seen_hash, None);
     }
 
     /// Records that the current files were rejected. Returns false if they had already been rejected.
     fn mark_rejected(&mut self) -> bool {
-        self.rejected_hash.replace(self.last_seen_hash) != Some(self.last_seen_hash)
+        self.rejected_content_hash.replace(self.last_seen_hash) != Some(self.last_seen_hash)
     }
 }
 
@@ -235,14 +238,14 @@ mod tests {
         let [certificate, key, ca] = ["crt", "key", "ca"].map(|it| directory.path().join(it));
         let files = NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None };
         let mut watch = FileWatch::new(Some(&files));
-        assert!(!watch.has_settled_change());
+        assert!(!watch.has_stable_change());
         for path in files.paths() {
             fs::write(path, "new").unwrap();
-            assert!(!watch.has_settled_change(), "somebody is writing");
+            assert!(!watch.has_stable_change(), "somebody is writing");
         }
-        assert!(watch.has_settled_change() && watch.mark_rejected());
-        assert!(watch.has_settled_change() && !watch.mark_rejected(), "tried again, logged once");
+        assert!(watch.has_stable_change() && watch.mark_rejected());
+        assert!(watch.has_stable_change() && !watch.mark_rejected(), "tried again, logged once");
         watch.mark_accepted();
-        assert!(!watch.has_settled_change());
+        assert!(!watch.has_stable_change());
     }
 }

@@ -10,7 +10,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::value_flag;
 use sunstar_remote::connection;
 
-use super::reloading::{ConfigSources, LiveSettings};
+use super::reloading::{ConfigSources, SettingsReloader};
 use super::{joining, logging};
 use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
 use crate::server::config::machine::Machine;
@@ -39,7 +39,7 @@ pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 pub(crate) fn run(
     file: Option<PathBuf>,
     matches: &ArgMatches,
-    exporter: Exporter,
+    rdb_exporter: Exporter,
     archiver: Archiver,
 ) -> Result<ExitCode, Failure> {
     let machine = Machine::detect();
@@ -53,7 +53,8 @@ pub(crate) fn run(
     let refilter = logging::init(&config.settings);
     let sources = ConfigSources { file, flags: matches.clone(), machine };
     let (running, security, access) =
-        LiveSettings::start(sources, layers, config.clone(), refilter).map_err(Failure::usage)?;
+        SettingsReloader::start(sources, layers, config.clone(), refilter)
+            .map_err(Failure::usage)?;
     connection::set_auth_and_tls(access);
     let reloader = Reloader::spawn(running).map_err(Failure::general)?;
     let on_signal = reloader.clone();
@@ -70,8 +71,8 @@ pub(crate) fn run(
         Membership::Initial(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    let (exporter, archiver) = (Some(exporter), Some(archiver));
-    let node = NodeConfig { security, reloader, exporter, archiver, ..node };
+    let (rdb_exporter, archiver) = (Some(rdb_exporter), Some(archiver));
+    let node = NodeConfig { security, reloader, rdb_exporter, archiver, ..node };
     match io::run_skipping_commands(node, &config.settings.skip_commands) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error @ RunError::ClusterExists) => {

@@ -35,7 +35,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
         let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
         Some(Client::connect_with(&[address], options, security()).ok()?.cluster())
     };
-    match cluster_id::common_cluster(addresses, identify) {
+    match cluster_id::common_cluster_id(addresses, identify) {
         Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), security())
             .map(|client| client.cluster())
             .map_err(Failure::unreachable),
@@ -48,7 +48,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
 /// # Errors
 /// If every address speaks another protocol.
 pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
-    let wrong = ports::describe_mismatch(addresses, false, security());
+    let wrong = ports::describe_wrong_ports(addresses, false, security());
     wrong.map_or(Ok(()), |wrong| {
         Err(Failure::unreachable(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
     })

@@ -21,7 +21,7 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// Names two addresses at which different clusters answer.
-pub(crate) fn common_cluster(
+pub(crate) fn common_cluster_id(
     addresses: &[String],
     identify: fn(&str) -> Option<ClusterId>,
 ) -> Result<ClusterId, String> {

@@ -86,19 +86,19 @@ pub(crate) fn get_with_cluster_id(
     address: &str,
     path: &str,
     timeout: Duration,
-) -> io::Result<TaggedReply> {
+) -> io::Result<ResponseWithClusterId> {
     send_request(connect(address, timeout)?, address, Request::get(path), "")
 }
 
 /// A response and the cluster ID in its headers. Nodes omit the ID while starting, and before release 0.1.5.
-type TaggedReply = (Response, Option<ClusterId>);
+type ResponseWithClusterId = (Response, Option<ClusterId>);
 
 fn send_request(
     stream: Box<dyn Stream>,
     address: &str,
     request: Builder,
     body: &str,
-) -> io::Result<TaggedReply> {
+) -> io::Result<ResponseWithClusterId> {
     let mut request = request.header(HOST, address).header(CONNECTION, "close");
     if let Some((user, password)) = security().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
@@ -108,7 +108,7 @@ fn send_request(
     round_trip(stream, request).map_err(|error| describe_error(&*error))
 }
 
-/// Converts an HTTP error into a readable one. Only a non-HTTP response proves that the port is the wrong one.
+/// Converts an HTTP error into a readable one. It blames a wrong port only if the response was not HTTP.
 fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
     let mut causes = std::iter::successors(Some(error), |&it| it.source());
     let is_foreign = error.downcast_ref::<hyper::Error>().is_none_or(hyper::Error::is_parse);
@@ -129,9 +129,9 @@ fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
 fn round_trip(
     stream: Box<dyn Stream>,
     request: Request<String>,
-) -> Result<TaggedReply, Box<dyn Error + Send + Sync>> {
+) -> Result<ResponseWithClusterId, Box<dyn Error + Send + Sync>> {
     let (mut sender, connection) =
-        block_on(http1::handshake(BlockingStream { stream, has_sent: false }), || {})?;
+        block_on(http1::handshake(BlockingStream { stream, has_sent_request: false }), || {})?;
     let mut connection = Some(connection);
     // Drop the connection once it finishes, so that its error reaches the future awaiting the headers or the body.
     let mut advance = || {
@@ -159,7 +159,7 @@ fn block_on<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T 
 struct BlockingStream {
     stream: Box<dyn Stream>,
     /// Whether the request was written. `hyper` reads first, which would otherwise block until the timeout.
-    has_sent: bool,
+    has_sent_request: bool,
 }
 
 impl hyper::rt::Read for BlockingStream {
@@ -168,7 +168,7 @@ impl hyper::rt::Read for BlockingStream {
         _: &mut Context<'_>,
         mut buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.has_sent {
+        if !self.has_sent_request {
             return Poll::Pending;
         }
         let mut bytes = vec![0; buffer.remaining()];
@@ -189,7 +189,7 @@ impl hyper::rt::Write for BlockingStream {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.has_sent = true;
+        self.has_sent_request = true;
         Poll::Ready(self.stream.write_all(bytes).map(|()| bytes.len()).map_err(explain))
     }
 

@@ -47,7 +47,7 @@ pub struct MasterClient {
     pub addresses: Vec<String>,
     /// The addresses that did not respond, most recent last. They are tried last, so that a command with many requests
     /// does not wait for the same node each time.
-    unresponsive: RefCell<Vec<String>>,
+    unresponsive_addresses: RefCell<Vec<String>>,
     /// The ID of the first cluster that responded, or zero. Nodes of other clusters are then treated as unresponsive.
     cluster_id: Cell<ClusterId>,
     /// Whether all addresses have been probed without finding two different clusters.
@@ -62,8 +62,8 @@ impl MasterClient {
     }
 
     fn new(addresses: Vec<String>) -> Self {
-        let (unresponsive, cluster_id, is_single_cluster) = Default::default();
-        Self { addresses, unresponsive, cluster_id, is_single_cluster }
+        let (unresponsive_addresses, cluster_id, is_single_cluster) = Default::default();
+        Self { addresses, unresponsive_addresses, cluster_id, is_single_cluster }
     }
 
     /// Returns the cluster's ID, for verifying connections to its other ports.
@@ -85,7 +85,7 @@ impl MasterClient {
     pub fn candidates(&self) -> Vec<&String> {
         let mut addresses: Vec<&String> = self.addresses.iter().collect();
         addresses.cold_sort_by_key(|&address| {
-            self.unresponsive.borrow().iter().position(|it| it == address)
+            self.unresponsive_addresses.borrow().iter().position(|it| it == address)
         });
         addresses
     }
@@ -117,7 +117,7 @@ impl MasterClient {
     ///
     /// # Errors
     /// As for `request`.
-    pub fn ensure_applied(
+    pub fn ensure_change_applied(
         &self,
         operation: &PlacementOperation,
     ) -> Result<PlacementView, AdminError> {
@@ -248,8 +248,8 @@ impl MasterClient {
                 Ok(true) => {}
                 Ok(false) => unready.push(address),
                 Err(error) => {
-                    self.unresponsive.borrow_mut().retain(|it| it != address);
-                    self.unresponsive.borrow_mut().push(address.clone());
+                    self.unresponsive_addresses.borrow_mut().retain(|it| it != address);
+                    self.unresponsive_addresses.borrow_mut().push(address.clone());
                     silent.push(format!("{address}: {error}"));
                 }
             }
@@ -296,12 +296,12 @@ impl MasterClient {
         Ok(())
     }
 
-    /// Refuses addresses of different clusters. A change must not go to whichever of them is listed first.
+    /// Fails if the addresses belong to different clusters. Otherwise a change would go to the one listed first.
     fn check_single_cluster(&self) -> Result<(), AdminError> {
         if self.addresses.len() < 2 || self.is_single_cluster.get() {
             return Ok(());
         }
-        let found = cluster_id::common_cluster(&self.addresses, cluster_id::query_cluster_id);
+        let found = cluster_id::common_cluster_id(&self.addresses, cluster_id::query_cluster_id);
         found.and_then(|it| self.pin_cluster(it)).map_err(|message| {
             let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
             AdminError::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
@@ -317,8 +317,8 @@ impl AdminError {
         self.has_reason(GroupError::NoLeader) || self.has_reason(GroupError::NotReady)
     }
 
-    /// Returns `earlier` if it is retryable and this error is a missing response; otherwise this error. A recovering
-    /// node must not hide that an election is worth waiting for.
+    /// Returns `earlier` if it is retryable and this error is a missing response; otherwise this error. Without that, a
+    /// node that is still starting would stop the retries during an election.
     fn prefer_retryable(self, earlier: Option<Self>) -> Self {
         earlier.filter(|it| self.is_no_response() && it.can_retry()).unwrap_or(self)
     }

@@ -1,4 +1,4 @@
-//! Detects which data a cluster accepts. Client ports do not report the cluster version, so probes test its rules.
+//! Detects which data a cluster accepts by sending test commands, as client ports do not report the cluster version.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ fn detect_version(
             return Ok(ClusterVersion::SECOND);
         }
     }
-    // The hash tag sends all probes to one group, since groups adopt a version one by one.
+    // The hash tag sends all test commands to the same group, since groups adopt a cluster version one by one.
     let long_key = [&b"k{k}"[..], &vec![b'k'; KEY_MAX]].concat();
     Ok(if is_refused(&[b"EXISTS", &long_key])? {
         ClusterVersion::THIRD
@@ -66,8 +66,8 @@ pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failu
     if !version.rules().loads_piece_format_5() {
         return Ok(version);
     }
-    // This write changes nothing: every cluster version rejects a chunk that ends after its format number. Version 5
-    // rejects the number itself, with an error text that is fixed because replies are replicated state.
+    // Test for chunk format 6 with a chunk that holds only that number. Every version rejects it, so nothing changes.
+    // Version 5 rejects the number itself, with an error text that is fixed because replies are replicated state.
     let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
     let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
     Ok(match run_probe(client, probe)? {

@@ -5,7 +5,7 @@ use sunstar_client::{Completion, Doubt, Outcome, Reply};
 
 use super::{Client, Records};
 use crate::limit_trials::TrialOutcome;
-use crate::redis_calls::{OnceRetry, RequestPurpose};
+use crate::redis_calls::{ExactlyOnceRetry, RequestPurpose};
 use crate::run_report::Failure;
 use crate::world::World;
 
@@ -17,10 +17,10 @@ impl Client {
         records: &mut Records,
     ) -> Result<bool, Failure> {
         let (now, mut any) = (world.now(), false);
-        while let Some(completion) = self.core.poll_completion() {
+        while let Some(completion) = self.protocol.poll_completion() {
             any = true;
             let ticket = completion.ticket;
-            if let Some(purpose) = self.unrecorded_calls.remove(&ticket) {
+            if let Some(purpose) = self.unrecorded_requests.remove(&ticket) {
                 if let RequestPurpose::LimitTest(sequence) = purpose {
                     self.trial_outcomes
                         .push((sequence, TrialOutcome::from_outcome(&completion.outcome)));
@@ -41,7 +41,7 @@ impl Client {
             };
             let failure = |what| client_failure(begun.client, now, what, format!("{begun:?}"));
             match completion.outcome {
-                // A group must keep a result until the client has acknowledged it.
+                // This is a server bug: a group must cache a command's reply until the client has acknowledged it.
                 Outcome::Unknown(Doubt::Forgotten) => {
                     return Err(failure("a group forgot a result that was still awaited"));
                 }
@@ -66,10 +66,18 @@ impl Client {
                     if let Some((call, sequence)) = redis_call.once_request
                         && self.random.u32(0..4) == 0
                     {
-                        let (due_at, key) =
-                            (OnceRetry::random_due_time(now, &mut self.random), begun.key.clone());
+                        let (due_at, key) = (
+                            ExactlyOnceRetry::random_due_time(now, &mut self.random),
+                            begun.key.clone(),
+                        );
                         let first_reply = applied.value.to_vec();
-                        self.retries.push(OnceRetry { due_at, key, call, sequence, first_reply });
+                        self.retries.push(ExactlyOnceRetry {
+                            due_at,
+                            key,
+                            call,
+                            sequence,
+                            first_reply,
+                        });
                     }
                     Completion { ticket, outcome, ..completion }.record(begun, now)
                 }
@@ -83,7 +91,7 @@ impl Client {
         Ok(any)
     }
 
-    /// Passes a reply, or its absence, to the probe or `WATCH` transaction that sent the request.
+    /// Passes a reply (`None` if there was none) to the guarantee checker or `WATCH` transaction that sent the request.
     fn dispatch_reply(
         &mut self,
         purpose: RequestPurpose,
@@ -91,7 +99,7 @@ impl Client {
         world: &World,
     ) -> Result<(), Failure> {
         let now = world.now();
-        match (purpose, reply, &mut self.probe) {
+        match (purpose, reply, &mut self.guarantee_probe) {
             (RequestPurpose::Probe, reply, Some(probe)) => {
                 let checked = probe.on_reply(reply, world);
                 checked.map_err(|(what, detail)| client_failure(self.id, now, what, detail))
@@ -106,7 +114,7 @@ impl Client {
     }
 }
 
-/// Checks the reply to an unrecorded request. Returns the session token, if one was requested.
+/// Checks the reply to a request that is not in the checked history. Returns the session token, if requested.
 fn check_unrecorded_reply(
     client: u64,
     purpose: &RequestPurpose,

@@ -32,7 +32,7 @@ pub(super) struct FileContents {
     unreadable_blocks: BTreeSet<u64>,
 }
 
-/// The medium cannot read a block.
+/// A simulated media error: a disk block cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UnreadableBlock;
 
@@ -47,7 +47,7 @@ impl FileContents {
         self.length
     }
 
-    /// Writes into the cache: durable with the next `sync`.
+    /// Writes to the simulated disk's volatile cache. The data becomes durable at the next `sync`.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         for (at, piece) in aligned_chunks(offset, bytes, SECTOR_BYTES) {
             let sector = at / SECTOR_BYTES as u64;

@@ -38,7 +38,7 @@ pub struct FilePosition {
 }
 
 /// The number of random positions tried for a misdirected write.
-const MISDIRECT_ATTEMPTS: u32 = 16;
+const MISDIRECTED_WRITE_TRIES: u32 = 16;
 
 const SUPERBLOCK_DAMAGE_ONE_IN: u32 = 32;
 
@@ -65,7 +65,7 @@ impl Disk {
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
-        // Skip the end marker, because losing it together with the log's tail would be undetectable.
+        // Spare the file that records the log's durable end: losing it together with the log's tail is undetectable.
         let files = volume.list().filter(|(name, _)| *name != FileName::EndMark);
         let files: Vec<(FileName, FileId)> =
             files.filter(|(_, id)| volume.file(*id).blocks_written() > 0).collect();
@@ -126,7 +126,7 @@ impl Disk {
         assert!(self.in_flight.is_empty(), "a process writes to it");
         let files = self.core_mut(core);
         files.volume = Volume::default();
-        // New files will reuse the old file IDs.
+        // Clear the records of corrupted snapshots, because new files will reuse their file IDs.
         files.corrupt_snapshots.clear();
     }
 
@@ -166,7 +166,7 @@ impl Disk {
         let open = self.core(core).segments.list();
         let length = write.bytes.len() as u64;
         let last = (self.segment_bytes - length) / BLOCK as u64;
-        let mut tries = (0..MISDIRECT_ATTEMPTS).map(|_| {
+        let mut tries = (0..MISDIRECTED_WRITE_TRIES).map(|_| {
             let segment = *self.random.choice(&open).expect("one was written to");
             (segment, self.random.u64(0..=last) * BLOCK as u64)
         });

@@ -8,11 +8,12 @@ use super::startup::segments_in;
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk, Operation};
 
-/// The maximum number of batches before the end marker that one injected tail loss destroys.
+/// The maximum number of durable log batches that one injected loss of the log's tail destroys.
 const LOST_BATCHES_MAX: u64 = 64;
 
 impl Disk {
-    /// Starts advancing a core's end marker to `end`, if that is due. Call at each tick; no completion follows.
+    /// Starts updating the file that records a core's last durable log batch to `end`, if an update is due. Call at
+    /// each tick; no completion is reported.
     pub fn advance_end_mark(&mut self, now: Time, core: CoreId, end: BatchNumber) {
         let mark = self.core_mut(core).end_mark.as_mut();
         if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
@@ -21,17 +22,17 @@ impl Disk {
         }
     }
 
-    /// Zeroes the end of each core's log, from a batch that its end marker records as durable. Returns whether any log
-    /// had such a batch.
+    /// Simulates losing each core's log tail, by zeroing it from a batch that is already recorded as durable. Returns
+    /// whether any log had such a batch.
     ///
     /// # Panics
     /// If a process runs.
-    pub fn lose_tail(&mut self) -> bool {
+    pub fn lose_log_tail(&mut self) -> bool {
         assert!(self.in_flight.is_empty(), "a process writes to it");
         let Ok(Some(superblock)) = self.superblock() else { return false };
         let Some(cores) = self.dir_layouts.get_mut(&superblock.generation) else { return false };
         let mut is_lost = false;
-        for (core, files) in (0..superblock.cores).map(CoreId).zip(cores) {
+        for (core, files) in (0..superblock.core_count).map(CoreId).zip(cores) {
             let marked = read_end_mark(&files.volume, superblock.log_config(core)).durable_batch();
             is_lost |= zero_tail(&mut files.volume, marked, &mut self.random);
         }

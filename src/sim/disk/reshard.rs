@@ -14,9 +14,9 @@ use super::startup::{OpenError, OpenSettings, read_log};
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk};
 
-/// The groups and snapshots of one core in the new layout.
+/// The groups and snapshots that one core gets when the node's data is redistributed over its cores.
 #[derive(Default)]
-struct CoreData {
+struct ReshardedCore {
     groups: BTreeMap<GroupId, RecoveredGroup>,
     snapshots: Vec<(FileName, FileContents)>,
 }
@@ -32,7 +32,7 @@ impl Disk {
         superblock: Superblock,
     ) -> Result<Superblock, OpenError> {
         let OpenSettings { cores: smp, segment_bytes, .. } = *settings;
-        if (superblock.cores, superblock.segment_bytes) == (smp, segment_bytes) {
+        if (superblock.core_count, superblock.segment_bytes) == (smp, segment_bytes) {
             return Ok(superblock);
         }
         if self.is_full {
@@ -40,7 +40,8 @@ impl Disk {
         }
         let homes = self.plan_reshard(settings, &superblock)?;
         let (generation, log_seed) = (superblock.generation + 1, self.random.u64(1..));
-        let next = Superblock { cores: smp, segment_bytes, generation, log_seed, ..superblock };
+        let next =
+            Superblock { core_count: smp, segment_bytes, generation, log_seed, ..superblock };
         // Pick the crash point, if any: while writing the new layout, before the superblock switch, or after it.
         let dies_at = settings.crashes_in_reshard.then(|| self.random.usize(0..homes.len() + 2));
         let mut cores = Vec::new();
@@ -69,14 +70,16 @@ impl Disk {
         &self,
         settings: &OpenSettings<'_>,
         superblock: &Superblock,
-    ) -> Result<Vec<CoreData>, OpenError> {
-        let mut homes: Vec<CoreData> = (0..settings.cores).map(|_| CoreData::default()).collect();
+    ) -> Result<Vec<ReshardedCore>, OpenError> {
+        let mut homes: Vec<ReshardedCore> =
+            (0..settings.cores).map(|_| ReshardedCore::default()).collect();
         let home = |group| usize::from(ShardMap::home_core(group, settings.cores).0);
-        for (core, files) in (0..superblock.cores).map(CoreId).zip(self.cores()) {
+        for (core, files) in (0..superblock.core_count).map(CoreId).zip(self.cores()) {
             let config = superblock.log_config(core);
             let log = read_log(core, &files.volume, config, PayloadBudget::default())?;
             // Ignore data of groups that belong to another core, because it was never in use.
-            let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.cores) == core;
+            let is_ours =
+                |group: GroupId| ShardMap::home_core(group, superblock.core_count) == core;
             let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();
             let mut groups = log.groups;
             if log.has_unknown_loss {
@@ -100,13 +103,13 @@ impl Disk {
     }
 }
 
-impl CoreData {
+impl ReshardedCore {
     /// Writes the core's new directory durably.
     fn write(self, config: LogConfig) -> Volume {
         let mut volume = Volume::default();
         for step in LogBuilder::new(config, self.groups) {
             match step {
-                BuildStep::Create(segment) => {
+                BuildStep::CreateSegment(segment) => {
                     let name = FileName::Segment(segment).final_entry();
                     volume.create(name, FileContents::zeroes(config.segment_bytes));
                 }

@@ -8,16 +8,16 @@ use super::volume::{FileId, FileName, Volume};
 
 /// The segment files that one core has open or is creating.
 #[derive(Debug, Default)]
-pub(super) struct Segments {
-    /// Segments ready to be written.
+pub(super) struct SegmentFiles {
+    /// The open files of the log segments that are ready for writing.
     open_files: VecMap<SegmentId, FileId>,
     /// The segments that became ready without being zeroed. The first write to each of their blocks is slower.
     unzeroed_ids: VecSet<SegmentId>,
-    /// The segment being created that the log waits for.
+    /// The log segment whose creation is currently blocking log writes.
     awaited_segment: Option<SegmentId>,
 }
 
-impl Segments {
+impl SegmentFiles {
     /// The file of a segment.
     ///
     /// # Panics

@@ -37,14 +37,14 @@ pub(super) enum SnapshotStep {
 /// A snapshot whose chunks have all been written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CompleteSnapshot {
-    snapshot: u64,
+    snapshot_id: u64,
     group: GroupId,
     index: Index,
 }
 
 /// The snapshot writer's queue and open files.
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotQueue {
     pub(super) tasks: VecDeque<SnapshotTask>,
     has_step_in_flight: bool,
     /// Files being written.
@@ -92,7 +92,7 @@ impl Disk {
                 files.append_snapshot_chunk(&write);
                 let SnapshotWrite { snapshot, group, index, last, .. } = write;
                 let (took, next) = if last {
-                    let whole = CompleteSnapshot { snapshot, group, index };
+                    let whole = CompleteSnapshot { snapshot_id: snapshot, group, index };
                     (self.speed.flush_time(&mut self.random), SnapshotStep::SyncFile(whole))
                 } else {
                     (took.min(CHUNK_PAUSE_MAX), SnapshotStep::Pause(snapshot))
@@ -108,7 +108,7 @@ impl Disk {
                 self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
-            SnapshotStep::SyncRename(CompleteSnapshot { snapshot, group, index }) => {
+            SnapshotStep::SyncRename(CompleteSnapshot { snapshot_id: snapshot, group, index }) => {
                 files.volume.sync();
                 files.remove_snapshots(|owner, other| owner == group && other != index);
                 DiskOutput::SnapshotWritten(snapshot)
@@ -146,7 +146,7 @@ impl CoreFiles {
 
     /// Syncs a complete snapshot, and gives it its final name.
     fn finish_snapshot(&mut self, whole: CompleteSnapshot) {
-        let file = self.snapshots.unfinished_files.remove(&whole.snapshot);
+        let file = self.snapshots.unfinished_files.remove(&whole.snapshot_id);
         self.volume.file_mut(file.expect("it was written")).sync();
         let name = FileName::Snapshot(whole.group, whole.index);
         self.volume.rename(name.temporary_entry(), name.final_entry());

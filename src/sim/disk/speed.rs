@@ -12,7 +12,7 @@ pub struct DiskSpeed {
     /// The sequential throughput, in bytes per microsecond.
     pub bytes_per_us: u64,
     /// The odds that an operation takes 20 times as long.
-    pub spike_one_in: u32,
+    pub latency_spike_one_in: u32,
     /// A factor on all latencies; 1 except during a slow-disk fault.
     pub slowdown: u32,
 }
@@ -26,7 +26,7 @@ impl Default for DiskSpeed {
             io_latency: Micros(300),
             flush_latency: Micros::from_millis(4),
             bytes_per_us: 500,
-            spike_one_in: 500,
+            latency_spike_one_in: 500,
             slowdown: 1,
         }
     }
@@ -58,7 +58,8 @@ impl DiskSpeed {
 
     fn sample_latency(self, typical: Micros, random: &mut fastrand::Rng) -> Micros {
         let took = typical.0 / 2 + random.u64(0..=typical.0);
-        let spike = if random.u32(0..self.spike_one_in) == 0 { LATENCY_SPIKE_FACTOR } else { 1 };
+        let spike =
+            if random.u32(0..self.latency_spike_one_in) == 0 { LATENCY_SPIKE_FACTOR } else { 1 };
         Micros((took * spike * u64::from(self.slowdown)).max(1))
     }
 }

@@ -67,7 +67,7 @@ pub enum OpenError {
     /// A core's directory is missing.
     #[error("the directory of {0} is missing")]
     CoreMissing(CoreId),
-    /// The medium cannot read a file.
+    /// Reading a file failed with a simulated media error.
     #[error("{core} cannot read {file:?}")]
     Unreadable {
         /// The core that owns the file.
@@ -107,17 +107,17 @@ impl Disk {
         let was_blank = found.is_none();
         let superblock = found.unwrap_or_else(|| self.format(settings));
         self.root_dir.sync();
-        self.select_layout(&superblock)?;
+        self.select_dir_layout(&superblock)?;
         let map = self.stored_map()?.unwrap_or_else(|| settings.map.clone());
         let superblock =
             self.reshard_cores(&OpenSettings { map: &map, ..*settings }, superblock)?;
-        self.select_layout(&superblock)?;
+        self.select_dir_layout(&superblock)?;
         for core in self.cores_mut() {
             core.sync_for_recovery();
         }
         let (superblock, cores) = self.inspect()?;
         self.segment_bytes = superblock.segment_bytes;
-        for (id, core) in (0..superblock.cores).map(CoreId).zip(self.cores_mut()) {
+        for (id, core) in (0..superblock.core_count).map(CoreId).zip(self.cores_mut()) {
             core.open_segments();
             core.open_end_mark(superblock.log_config(id));
         }
@@ -132,10 +132,11 @@ impl Disk {
         let superblock = self.superblock()?.ok_or(SuperblockError::Blank)?;
         let layout =
             self.dir_layouts.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
-        let cores = (0..superblock.cores).map(CoreId).map(|core| {
+        let cores = (0..superblock.core_count).map(CoreId).map(|core| {
             let files = layout.get(usize::from(core.0)).ok_or(OpenError::CoreMissing(core))?;
             let recovered = recover_core(core, &files.volume, superblock.log_config(core));
-            recovered.map(|found| Recovered { has_joined: superblock.initial_groups == 0, ..found })
+            recovered
+                .map(|found| Recovered { has_joined: superblock.initial_group_count == 0, ..found })
         });
         Ok((superblock, cores.collect::<Result<_, _>>()?))
     }
@@ -164,8 +165,8 @@ impl Disk {
             cluster: settings.cluster,
             node: settings.node,
             incarnation,
-            cores: settings.cores,
-            initial_groups: u32::try_from(groups).expect("placement limits groups"),
+            core_count: settings.cores,
+            initial_group_count: u32::try_from(groups).expect("placement limits groups"),
             segment_bytes: settings.segment_bytes,
             generation: 0,
             log_seed,
@@ -173,7 +174,7 @@ impl Disk {
         })
     }
 
-    /// Writes both superblock copies, and returns the second, newer one. It is durable once the root is synced.
+    /// Writes both superblock copies and returns the newer one. They are durable once the root directory is synced.
     pub(super) fn put_superblock(&mut self, before: Superblock) -> Superblock {
         let first = Superblock { sequence: before.sequence + 1, ..before };
         let second = Superblock { sequence: before.sequence + 2, ..before };
@@ -183,9 +184,9 @@ impl Disk {
     }
 
     /// Switches to the directory layout that the superblock names, and removes the others.
-    fn select_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
+    fn select_dir_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
         let found = self.dir_layouts.get(&superblock.generation).map_or(0, Vec::len);
-        if let Some(core) = (0..superblock.cores).map(CoreId).nth(found) {
+        if let Some(core) = (0..superblock.core_count).map(CoreId).nth(found) {
             return Err(OpenError::CoreMissing(core));
         }
         self.current_layout = superblock.generation;
@@ -193,7 +194,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Atomically replaces a file in the data directory's root, like `io::data_dir::replace_unsynced`. The rename is durable
+    /// Atomically replaces a file in the data directory's root, like `io::data_dir::replace_without_dir_sync`. The rename is durable
     /// with the next directory sync.
     pub fn write_root_file(&mut self, name: FileName, bytes: &[u8]) {
         let mut contents = FileContents::default();
@@ -261,15 +262,15 @@ pub(super) fn read_log(
     let log = |source| OpenError::Log { core, source };
     let mut recovery = Recovery::with_end_mark(config, &end_mark::read_end_mark(volume, config))
         .with_payload_budget(budget);
-    feed_segments(core, volume, &segments, &mut recovery)?;
+    recover_segments(core, volume, &segments, &mut recovery)?;
     if let Some(mut second) = recovery.salvage_pass() {
-        feed_segments(core, volume, &segments, &mut second)?;
+        recover_segments(core, volume, &segments, &mut second)?;
         recovery = second;
     }
     recovery.finish().map_err(log)
 }
 
-fn feed_segments(
+fn recover_segments(
     core: CoreId,
     volume: &Volume,
     segments: &VecMap<SegmentId, FileId>,

@@ -49,7 +49,7 @@ impl CoreFiles {
         LogTail { durable_upto, ranges: above.map(place).collect() }
     }
 
-    /// Stops tracking the injected faults that the log can detect by now.
+    /// Stops tracking injected lost writes and corruption once log recovery would be able to detect them.
     fn prune_detectable_faults(&mut self) {
         if self.missing_writes.is_empty() && self.corrupt_tail.is_none() {
             return;
@@ -60,7 +60,7 @@ impl CoreFiles {
             self.corrupt_tail.filter(|&(segment, at)| tail.overlaps(segment, at, at + 1));
     }
 
-    /// Stores the lost writes whose loss would be undetectable.
+    /// Undoes injected lost-write faults that log recovery could not detect, by writing their data after all.
     pub(super) fn restore_missing_writes(&mut self) {
         self.prune_detectable_faults();
         for LogWrite { segment, offset, bytes, .. } in std::mem::take(&mut self.missing_writes) {
@@ -85,7 +85,8 @@ impl Disk {
             })
     }
 
-    /// Whether corrupting this byte stays distinguishable from an unfinished write. Records a byte in the log's tail.
+    /// Whether log recovery could tell corruption of this byte from a torn write. If the byte is in the log's tail,
+    /// a `true` result also records it as corrupted.
     pub(super) fn may_corrupt(&mut self, place: FilePosition) -> bool {
         let (Some(core), FileName::Segment(segment)) = (place.core, place.file) else {
             return true;

@@ -194,7 +194,7 @@ fn crashes_and_power_losses_keep_acknowledged_writes() {
 }
 
 /// Returns a writer that has completed `appends` appends, and whose log records all of them as durable.
-fn durable_writer(seed: u64, appends: u32) -> Writer {
+fn writer_with_durable_log(seed: u64, appends: u32) -> Writer {
     let mut writer = writer_with_entry(seed);
     for _ in 0..appends {
         writer.append(700);
@@ -223,7 +223,7 @@ impl Writer {
     fn assert_nothing_is_lost_silently(&mut self, what: &str) -> RecoveryOutcome {
         let last = self.last_index;
         match self.restart() {
-            Err(_) => RecoveryOutcome::Refused,
+            Err(_) => RecoveryOutcome::StartFailed,
             Ok(found) if found.log.damage.is_empty() => {
                 assert_eq!(entry_indexes(&found).last(), Some(&last), "{what}");
                 RecoveryOutcome::Intact
@@ -237,7 +237,7 @@ impl Writer {
 enum RecoveryOutcome {
     Intact,
     Damaged,
-    Refused,
+    StartFailed,
 }
 
 /// Runs `seeds` seeds, and asserts that each `wanted` result occurs.
@@ -252,8 +252,8 @@ fn run_seeds(seeds: u64, wanted: &[RecoveryOutcome], mut run: impl FnMut(u64) ->
 
 #[test]
 fn a_corrupt_byte_is_detected_anywhere() {
-    run_seeds(300, &[RecoveryOutcome::Damaged, RecoveryOutcome::Refused], |seed| {
-        let mut writer = durable_writer(seed, 30);
+    run_seeds(300, &[RecoveryOutcome::Damaged, RecoveryOutcome::StartFailed], |seed| {
+        let mut writer = writer_with_durable_log(seed, 30);
         if seed % 2 == 0 {
             writer.append(200);
             writer.wait(LONG_WAIT);
@@ -270,7 +270,7 @@ fn lost_and_misdirected_writes_are_never_silent() {
         let all = [RecoveryOutcome::Intact, RecoveryOutcome::Damaged];
         run_seeds(300, &all, |seed| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut writer = durable_writer(seed, random.u32(0..40));
+            let mut writer = writer_with_durable_log(seed, random.u32(0..40));
             writer.disk.fail_write(CORE, fault);
             assert!(writer.disk.has_pending_damage());
             for _ in 0..random.u32(1..8) {
@@ -289,11 +289,11 @@ fn lost_and_misdirected_writes_are_never_silent() {
 #[test]
 fn a_lost_tail_is_detected_also_after_a_core_count_change() {
     for seed in 0..40 {
-        let mut writer = durable_writer(seed, 30);
+        let mut writer = writer_with_durable_log(seed, 30);
         writer.disk.advance_end_mark(writer.now, CORE, writer.log.durable_data_batch());
         writer.wait(LONG_WAIT);
         writer.disk.crash_process();
-        assert!(writer.disk.lose_tail(), "{seed}");
+        assert!(writer.disk.lose_log_tail(), "{seed}");
         let cores = 1 + u16::from(seed % 2 == 0);
         let start =
             writer.disk.start(&OpenSettings { cores, ..open_settings() }).expect("it starts");
@@ -302,15 +302,15 @@ fn a_lost_tail_is_detected_also_after_a_core_count_change() {
         assert!(loss_detected.unwrap_or(home.log.has_unknown_loss), "{seed}");
         assert!(entry_indexes(home).last() < Some(&writer.last_index), "{seed}");
     }
-    assert!(!blank_disk(1).lose_tail(), "nothing is marked");
-    assert!(!durable_writer(1, 3).disk.lose_tail(), "nothing is marked");
+    assert!(!blank_disk(1).lose_log_tail(), "nothing is marked");
+    assert!(!writer_with_durable_log(1, 3).disk.lose_log_tail(), "nothing is marked");
 }
 
-/// The only batch that reveals the lost write is still in the cache when the power fails.
+/// The only log batch that would expose the earlier lost write is not yet durable when the power fails.
 #[test]
 fn an_undetectable_lost_write_is_restored() {
     run_seeds(300, &[RecoveryOutcome::Intact], |seed| {
-        let mut writer = durable_writer(seed, 3);
+        let mut writer = writer_with_durable_log(seed, 3);
         writer.disk.fail_write(CORE, WriteFault::Lost);
         writer.append(500);
         assert!(writer.disk.has_pending_damage(), "the write is under way");
@@ -325,7 +325,7 @@ fn an_undetectable_lost_write_is_restored() {
                 RecoveryOutcome::Intact
             }
             Ok(_) => RecoveryOutcome::Damaged,
-            Err(_) => RecoveryOutcome::Refused,
+            Err(_) => RecoveryOutcome::StartFailed,
         }
     });
 }
@@ -334,7 +334,7 @@ fn an_undetectable_lost_write_is_restored() {
 fn a_failed_write_is_fatal_and_may_be_partly_stored() {
     let (mut stored, mut not_stored) = (0, 0);
     for seed in 0..60 {
-        let mut writer = durable_writer(seed, 3);
+        let mut writer = writer_with_durable_log(seed, 3);
         let before = writer.last_index;
         writer.disk.fail_write(CORE, WriteFault::Failed);
         writer.append(5_000);
@@ -351,14 +351,14 @@ fn a_failed_write_is_fatal_and_may_be_partly_stored() {
 
 #[test]
 fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
-    let mut writer = durable_writer(1, 3);
+    let mut writer = writer_with_durable_log(1, 3);
     let file = FileName::Segment(SegmentId(0));
     writer.disk.make_unreadable(FilePosition { core: Some(CORE), file, offset: 4096 });
     let read = LogRead { read_id: 9, segment: SegmentId(0), offset: 4096, length: 4096 };
     writer.disk.read(writer.now, CORE, read);
     writer.now = writer.disk.deadline().expect("a read is under way");
     let done = writer.disk.poll(writer.now);
-    assert_eq!(done, Some((CORE, DiskOutput::LogRead { read: 9, bytes: Vec::new() })));
+    assert_eq!(done, Some((CORE, DiskOutput::LogRead { read_id: 9, bytes: Vec::new() })));
     let refusal = writer.restart().expect_err("a part of the log cannot be read");
     assert!(matches!(refusal, OpenError::Unreadable { .. }), "{refusal}");
     writer.disk.wipe();
@@ -367,7 +367,7 @@ fn an_unreadable_block_fails_a_start_and_reads_as_empty() {
 
 #[test]
 fn a_full_disk_creates_no_segment_until_space_is_freed() {
-    let mut writer = durable_writer(1, 1);
+    let mut writer = writer_with_durable_log(1, 1);
     writer.disk.set_full(true);
     writer.disk.create_segment(writer.now, CORE, SegmentId(77));
     let now = writer.now + LONG_WAIT;
@@ -382,7 +382,7 @@ fn a_full_disk_creates_no_segment_until_space_is_freed() {
 
 #[test]
 fn a_stalled_disk_completes_nothing_and_a_slow_one_is_late() {
-    let mut writer = durable_writer(1, 1);
+    let mut writer = writer_with_durable_log(1, 1);
     writer.append(10);
     let due = writer.disk.deadline().expect("a write is under way");
     writer.disk.set_stalled(true);
@@ -465,7 +465,7 @@ fn startup_must_sync_the_superblock() {
 fn recover_entries(disk: &mut Disk, cores: u16, crashes: bool) -> Result<Vec<Index>, OpenError> {
     let start =
         disk.start(&OpenSettings { cores, crashes_in_reshard: crashes, ..open_settings() })?;
-    assert_eq!((start.superblock.cores, start.cores.len()), (cores, usize::from(cores)));
+    assert_eq!((start.superblock.core_count, start.cores.len()), (cores, usize::from(cores)));
     let home = usize::from(ShardMap::home_core(GROUP, cores).0);
     let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);
     assert!(others.all(|(_, it)| it.log.groups.is_empty()));
@@ -476,7 +476,7 @@ fn recover_entries(disk: &mut Disk, cores: u16, crashes: bool) -> Result<Vec<Ind
 fn a_core_count_change_survives_a_crash_at_any_point() {
     let (mut old, mut new) = (0, 0);
     for seed in 0..60 {
-        let mut writer = durable_writer(seed, 20);
+        let mut writer = writer_with_durable_log(seed, 20);
         let all: Vec<Index> = (1..=writer.last_index.0).map(Index).collect();
         writer.disk.crash_process();
         let mut disk = writer.disk;
@@ -486,7 +486,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
             if seed % 2 == 0 {
                 disk.lose_power();
             }
-            let counts = disk.inspect().expect("one of the layouts").0.cores;
+            let counts = disk.inspect().expect("one of the layouts").0.core_count;
             *(if counts == smp { &mut new } else { &mut old }) += 1;
             assert_eq!(recover_entries(&mut disk, smp, false).expect("undamaged"), all, "{seed}");
             disk.crash_process();
@@ -501,7 +501,7 @@ fn a_core_count_change_survives_a_crash_at_any_point() {
 
 #[test]
 fn write_errors_and_unused_cores_have_no_pending_damage() {
-    let mut writer = durable_writer(1, 1);
+    let mut writer = writer_with_durable_log(1, 1);
     assert!(writer.disk.fail_write(CORE, WriteFault::Failed) && !writer.disk.has_pending_damage());
     let mut disk = blank_disk(1);
     disk.start(&open_settings()).expect("blank");

@@ -47,12 +47,12 @@ pub(super) struct Volume {
     /// All files that have a name, or that a power loss could give back their name.
     files: VecMap<FileId, FileContents>,
     /// Changes of names since the last sync, oldest first.
-    unsynced_changes: Vec<UndoRecord>,
+    unsynced_changes: Vec<DirChangeUndo>,
     next_file_id: u64,
 }
 
 /// The undo record of one directory change: the affected entries with their previous files.
-type UndoRecord = Vec<(DirEntry, Option<FileId>)>;
+type DirChangeUndo = Vec<(DirEntry, Option<FileId>)>;
 
 /// The amount of data destroyed by a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub struct PowerLossDamage {
     /// The number of reverted directory changes.
     pub directory_changes: usize,
     /// The number of reverted sectors.
-    pub sectors: usize,
+    pub reverted_sectors: usize,
 }
 
 impl FileName {
@@ -156,9 +156,9 @@ impl Volume {
                 self.set_entry(entry, before);
             }
         }
-        let sectors = self.files.values_mut().map(|file| file.lose_power(random)).sum();
+        let reverted_sectors = self.files.values_mut().map(|file| file.lose_power(random)).sum();
         self.sync();
-        PowerLossDamage { directory_changes, sectors }
+        PowerLossDamage { directory_changes, reverted_sectors }
     }
 
     fn update_entries(&mut self, to: &[(DirEntry, Option<FileId>)]) {

@@ -16,7 +16,7 @@ use crate::packet::Port;
 use crate::run_report::{CommandCounts, Failure};
 use crate::world::{ClientEvent, World};
 
-/// The maximum number of clusters in a run, so that all their counts fit into one integer.
+/// The maximum number of clusters in a run. Each needs its own bit field in a 64-bit counter value.
 pub(super) const CLUSTERS_MAX: usize = 4;
 const BITS_PER_CLUSTER: usize = 15;
 
@@ -32,15 +32,15 @@ pub(super) struct Clients {
     pipelines: VecMap<ConnectionId, Pipeline>,
     last_connection: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
-    last_answered: VecMap<Host, (Time, Option<String>)>,
+    last_pipeline_results: VecMap<Host, (Time, Option<String>)>,
     pub(super) are_paused: bool,
     pub(super) command_counts: CommandCounts,
 }
 
 struct CounterWorkload {
-    sent: u64,
+    sent_count: u64,
     /// The counter values that were acknowledged, for each key.
-    acknowledged: [VecSet<u64>; COUNTER_KEYS.len()],
+    acked_values: [VecSet<u64>; COUNTER_KEYS.len()],
     native_client: Client,
     records: Records,
 }
@@ -49,9 +49,9 @@ struct CounterWorkload {
 struct Pipeline {
     node: NodeInstance,
     sent_at: Time,
-    /// The highest count of each key that was acknowledged before `sent_at`.
-    lower_bounds: [u64; COUNTER_KEYS.len()],
-    received: String,
+    /// For each counter key, the highest value acknowledged before this pipeline was sent.
+    acked_before_send: [u64; COUNTER_KEYS.len()],
+    received_replies: String,
 }
 
 impl Clients {
@@ -61,8 +61,8 @@ impl Clients {
         let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
         let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
         let native_client = Client::new(number, &addresses, options, random, never);
-        let (sent, acknowledged, records) = Default::default();
-        self.clusters.push(CounterWorkload { sent, acknowledged, native_client, records });
+        let (sent_count, acked_values, records) = Default::default();
+        self.clusters.push(CounterWorkload { sent_count, acked_values, native_client, records });
     }
 
     /// Writes through `node`, and through its cluster's native client if that is idle.
@@ -91,11 +91,12 @@ impl Clients {
         self.last_connection += 1;
         let (connection, counters) =
             (ConnectionId(self.last_connection), &mut self.clusters[node.cluster]);
-        counters.sent += 1;
-        let lower_bounds =
-            counters.acknowledged.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
-        let (sent_at, received) = (world.now(), String::new());
-        self.pipelines.insert(connection, Pipeline { node, sent_at, lower_bounds, received });
+        counters.sent_count += 1;
+        let acked_before_send =
+            counters.acked_values.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
+        let (sent_at, received_replies) = (world.now(), String::new());
+        self.pipelines
+            .insert(connection, Pipeline { node, sent_at, acked_before_send, received_replies });
         world.connect(connection, &Port::Redis.address(node.host));
         let lines =
             COUNTER_KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_amount(node.cluster)));
@@ -103,8 +104,8 @@ impl Clients {
     }
 
     /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
-    pub(super) fn check_served(&self, node: NodeInstance, since: Time) -> Result<(), String> {
-        match self.last_answered.get(&node.host) {
+    pub(super) fn check_acked_since(&self, node: NodeInstance, since: Time) -> Result<(), String> {
+        match self.last_pipeline_results.get(&node.host) {
             Some((sent_at, None)) if *sent_at >= since => Ok(()),
             last => Err(format!("{node:?} has last answered {last:?}")),
         }
@@ -121,8 +122,8 @@ impl Clients {
         match event {
             ClientEvent::Received { connection, bytes } => {
                 let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
-                pipeline.received += &String::from_utf8_lossy(&bytes);
-                if pipeline.received.matches('\n').count() == COUNTER_KEYS.len() {
+                pipeline.received_replies += &String::from_utf8_lossy(&bytes);
+                if pipeline.received_replies.matches('\n').count() == COUNTER_KEYS.len() {
                     world.close(connection);
                     let pipeline = self.pipelines.remove(&connection).expect("it is open");
                     return self.check_replies(&pipeline, world);
@@ -134,7 +135,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends the native clients, and checks that each has seen one linearizable counter.
+    /// Stops the native-protocol clients, and checks that each one's history of counter operations is linearizable.
     pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
         for CounterWorkload { native_client, mut records, .. } in self.clusters.drain(..) {
             native_client.terminate(world, &mut records);
@@ -153,29 +154,29 @@ impl Clients {
     }
 
     fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
-        let &Pipeline { node, sent_at, lower_bounds, .. } = pipeline;
+        let &Pipeline { node, sent_at, acked_before_send, .. } = pipeline;
         let (counters, unit, mut error) =
             (&mut self.clusters[node.cluster], increment_amount(node.cluster), None);
-        for (key, reply) in pipeline.received.lines().enumerate() {
+        for (key, reply) in pipeline.received_replies.lines().enumerate() {
             let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
                 self.command_counts.unknown += 1;
                 error = Some(reply.to_owned());
                 continue;
             };
             let count = value / unit;
-            let broken = if value % unit != 0 || count > counters.sent {
+            let broken = if value % unit != 0 || count > counters.sent_count {
                 "a counter has writes that its cluster's clients never sent"
-            } else if count <= lower_bounds[key] || !counters.acknowledged[key].insert(count) {
+            } else if count <= acked_before_send[key] || !counters.acked_values[key].insert(count) {
                 "an acknowledged write is lost"
             } else {
                 self.command_counts.applied += 1;
                 continue;
             };
-            let (name, bound) = (COUNTER_KEYS[key], lower_bounds[key]);
+            let (name, bound) = (COUNTER_KEYS[key], acked_before_send[key]);
             let detail = format!("{node:?} counts {count} ({value:#x}) for {name}, after {bound}");
             return Err(lifecycle_failure(world, broken, detail));
         }
-        self.last_answered.insert(node.host, (sent_at, error));
+        self.last_pipeline_results.insert(node.host, (sent_at, error));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The health checks that a lifecycle run makes after each scenario.
+//! The cluster health checks that follow each simulated operator scenario, such as replacing a disk.
 
 use std::fmt::Write;
 
@@ -35,7 +35,7 @@ impl LifecycleRun<'_, '_> {
         self.retry_until_ok("a member does not serve", |run| {
             let mut result = Ok(());
             for &node in nodes {
-                if let Err(obstacle) = run.clients.check_served(node, since) {
+                if let Err(obstacle) = run.clients.check_acked_since(node, since) {
                     run.clients.send_pipeline_to(node, &mut run.world);
                     result = Err(obstacle);
                 }
@@ -50,7 +50,7 @@ impl LifecycleRun<'_, '_> {
         running.map(|it| &**it.peering().map()).max_by_key(|map| map.epoch)
     }
 
-    /// Each group's leader, and the members that it knows.
+    /// Returns each group's leader, with the group's membership as that leader sees it.
     pub(super) fn group_memberships(
         &self,
         cluster: usize,

@@ -7,7 +7,7 @@ use sunstar_reactor::MasterRequest;
 use super::{Host, LifecycleRun, NodeInstance, lifecycle_failure};
 use crate::bootstrapper::Bootstrapper;
 use crate::cluster_spec::node_info;
-use crate::node::Identity;
+use crate::node::SimNodeIdentity;
 use crate::process::Process;
 use crate::reports::node_report;
 use crate::run_report::Failure;
@@ -34,7 +34,7 @@ impl LifecycleRun<'_, '_> {
     }
 
     pub(super) fn is_initial_node(&self, node: NodeInstance) -> bool {
-        self.clusters[node.cluster].first_nodes.contains(&node)
+        self.clusters[node.cluster].initial_nodes.contains(&node)
     }
 
     /// Installs `node` with an empty disk, in place of whatever its host had.
@@ -50,7 +50,7 @@ impl LifecycleRun<'_, '_> {
         self.install_node(node);
         let spec = &self.world.spec;
         let nodes: Vec<NodeInfo> =
-            self.clusters[node.cluster].first_nodes.iter().map(|it| it.node_info()).collect();
+            self.clusters[node.cluster].initial_nodes.iter().map(|it| it.node_info()).collect();
         // A single-node cluster starts with the default settings, so its peer address is empty.
         let is_alone = nodes.len() == 1;
         let named = nodes.iter().map(|it| (it.id, if is_alone { "" } else { &*it.peer_address }));
@@ -62,16 +62,16 @@ impl LifecycleRun<'_, '_> {
         let (now, timeout) = (self.world.now(), spec.election_timeout);
         let bootstrap = Bootstrap::new(now, node.node_id, listed, founding, lanes, timeout);
         let new_cluster =
-            NewCluster { nodes, groups: spec.groups, random: Some(self.random.u32(..)) };
+            NewCluster { nodes, groups: spec.groups, random_id_bits: Some(self.random.u32(..)) };
         self.world.node_mut(node.host).bootstrapper =
             Some(Bootstrapper::new(bootstrap, new_cluster));
     }
 
     /// Starts a node on an empty disk, with the map that `--join` has fetched.
-    pub(super) fn start_joined(&mut self, node: NodeInstance, map: ShardMap) {
+    pub(super) fn start_joining_node(&mut self, node: NodeInstance, map: ShardMap) {
         self.install_node(node);
         let cluster = self.clusters[node.cluster].identity;
-        let identity = Identity { cluster, node_id: node.node_id, founding_settings: None };
+        let identity = SimNodeIdentity { cluster, node_id: node.node_id, founding_settings: None };
         self.world.node_mut(node.host).set_identity(identity, map);
         self.start(node);
     }
@@ -136,15 +136,16 @@ impl LifecycleRun<'_, '_> {
             machine.kill(env);
             let founding_settings = (home.groups > 0).then_some(home.founding_config);
             let identity =
-                Identity { cluster: home.cluster, node_id: node.node_id, founding_settings };
+                SimNodeIdentity { cluster: home.cluster, node_id: node.node_id, founding_settings };
             machine.set_identity(identity, home.map);
             self.start(node);
         }
-        let Some(&Process { rival_cluster: Some(rival), has_formatted, .. }) = self.process(node)
+        let Some(&Process { conflicting_cluster: Some(rival), has_formatted_disk, .. }) =
+            self.process(node)
         else {
             return Ok(());
         };
-        if rival.allows_start_over(has_formatted) {
+        if rival.allows_start_over(has_formatted_disk) {
             self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {

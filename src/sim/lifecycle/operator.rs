@@ -1,4 +1,4 @@
-//! The operator's procedures, by the steps of `sunstar start` and `sunstar ctl`.
+//! Simulated operator procedures, which follow the same steps as `sunstar start` and `sunstar ctl`.
 
 use sunstar_base::{CoreId, NodeId};
 use sunstar_peering::InitialState;
@@ -16,9 +16,9 @@ impl LifecycleRun<'_, '_> {
         let cluster = self.clusters.len();
         let instance = |(name, &host)| NodeInstance { cluster, node_id: NodeId(name), host };
         let mut nodes: Vec<NodeInstance> = (1..).zip(hosts).map(instance).collect();
-        let (first_nodes, members, last_node_id) =
+        let (initial_nodes, members, last_node_id) =
             (nodes.clone(), nodes.clone(), hosts.len() as u64);
-        self.clusters.push(Cluster { first_nodes, members, last_node_id, ..Cluster::default() });
+        self.clusters.push(Cluster { initial_nodes, members, last_node_id, ..Cluster::default() });
         self.clients.add_cluster(&nodes, self.random.fork());
         self.random.shuffle(&mut nodes);
         for node in nodes {
@@ -46,7 +46,7 @@ impl LifecycleRun<'_, '_> {
             map.cloned().ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
-        self.start_joined(node, map);
+        self.start_joining_node(node, map);
         self.await_healthy(cluster)
     }
 

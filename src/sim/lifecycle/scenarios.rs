@@ -1,4 +1,4 @@
-//! The operator scenarios of a lifecycle run. Each starts and must end with healthy clusters.
+//! Simulated operator scenarios, such as replacing disks or nodes. Each starts and must end with healthy clusters.
 
 use sunstar_base::Micros;
 use sunstar_peering::InitialState;
@@ -7,24 +7,24 @@ use sunstar_placement::DEFAULT_REPLICAS;
 use super::clients::CLUSTERS_MAX;
 use super::{Host, LifecycleRun, NodeInstance};
 use crate::event::{Event, FaultEnd};
-use crate::run_report::{Failure, Limits};
+use crate::run_report::{Failure, RunOptions};
 
 /// Enough milliseconds for groups to replace a lost leader, and for every log's end marker to be written.
-const SETTLE_MS: u64 = 4_000;
+const STABILIZE_WAIT_MS: u64 = 4_000;
 
 const MEMBERS_MAX: usize = 6;
 
 type Scenario<S> = fn(&mut S, usize) -> Result<(), Failure>;
 
 impl LifecycleRun<'_, '_> {
-    pub(super) fn run_scenario(&mut self, limits: &Limits) -> Result<(), Failure> {
+    pub(super) fn run_scenario(&mut self, limits: &RunOptions) -> Result<(), Failure> {
         let mut scenarios: Vec<(&str, Scenario<Self>)> = vec![
             ("resize", Self::resize_cluster),
             ("migrate", Self::migrate_hosts),
             ("revive", Self::boot_retired_nodes),
             ("wipe", Self::wipe_member),
             ("roll-back", Self::roll_back_disk),
-            ("lose-tail", Self::lose_tail),
+            ("lose-tail", Self::lose_log_tail),
             ("lose-spares", Self::kill_spare_nodes),
             ("rebuild", Self::rebuild_cluster),
             ("power-loss", Self::lose_power),
@@ -99,7 +99,7 @@ impl LifecycleRun<'_, '_> {
                 self.restart(node);
             }
         }
-        self.wait(SETTLE_MS)
+        self.wait(STABILIZE_WAIT_MS)
     }
 
     /// Wipes a member's disk, restarts the member with its usual flags, and readmits it.
@@ -113,25 +113,25 @@ impl LifecycleRun<'_, '_> {
     fn replace_disk(&mut self, node: NodeInstance) -> Result<(), Failure> {
         let cluster = node.cluster;
         if !self.is_initial_node(node) {
-            self.start_joined(node, self.newest_map(cluster).expect("all run").clone());
+            self.start_joining_node(node, self.newest_map(cluster).expect("all run").clone());
             return self.readmit(node);
         }
         let state = self.clusters[cluster].initial_state;
         self.start_blank(node, state);
         let founds_alone =
-            state == InitialState::Auto && self.clusters[cluster].first_nodes.len() == 1;
+            state == InitialState::Auto && self.clusters[cluster].initial_nodes.len() == 1;
         if !founds_alone && self.random.bool() {
             // Stop former members first: a node that reaches only them would mistake them for its cluster.
             self.stop_non_members();
             let others: Vec<NodeInstance> =
                 self.members(cluster).into_iter().filter(|it| *it != node).collect();
             self.kill_all(&others);
-            self.wait(SETTLE_MS)?;
+            self.wait(STABILIZE_WAIT_MS)?;
             self.restart_all(&others);
         }
-        self.wait(SETTLE_MS)?;
+        self.wait(STABILIZE_WAIT_MS)?;
         if self.process(node).is_none() {
-            // The node does not start because two clusters claim it, so stop the former members.
+            // The node refused to start because two clusters list it as a member, so stop the removed nodes that still run.
             self.stop_non_members();
         }
         self.schedule_random_faults(cluster);
@@ -149,15 +149,15 @@ impl LifecycleRun<'_, '_> {
         // form a majority that lacks writes.
         self.stop_non_members();
         self.kill(node);
-        // Usually pause the writes, since they would trigger a snapshot that hides an undetected loss.
+        // Usually pause client writes: they would trigger a snapshot, which hides undetected data loss from the rollback.
         self.clients.are_paused = self.random.u8(..4) > 0;
-        self.wait(SETTLE_MS)?;
+        self.wait(STABILIZE_WAIT_MS)?;
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
         if !self.members(cluster).into_iter().any(|other| self.trusts_map_from(node, other)) {
             // The restored disk is too old for the node to recognize any member, so its data directory must be wiped.
             self.record_event(cluster, "outdated");
-            self.wait(SETTLE_MS)?;
+            self.wait(STABILIZE_WAIT_MS)?;
             return self.replace_disk(node);
         }
         if self.random.bool() {
@@ -168,7 +168,7 @@ impl LifecycleRun<'_, '_> {
         Ok(())
     }
 
-    /// Whether `node` lists `other` and knows no older disk of it. Only then does `node` accept a newer map from `other`.
+    /// Whether `node` would accept a newer shard map from `other`: a known peer whose disk ID has not changed.
     fn trusts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
         let peering = self.process(node).expect("it was a member then").peering();
         let disk = self.process(other).expect("all run").incarnation;
@@ -177,26 +177,26 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Makes one member miss writes and another lose them with its log's tail, then restarts these two before the rest.
-    fn lose_tail(&mut self, cluster: usize) -> Result<(), Failure> {
+    fn lose_log_tail(&mut self, cluster: usize) -> Result<(), Failure> {
         let mut nodes = self.members(cluster);
         self.random.shuffle(&mut nodes);
         self.kill(nodes[0]);
         self.await_service(&nodes[1..])?;
         self.clients.are_paused = true;
-        self.wait(SETTLE_MS)?;
+        self.wait(STABILIZE_WAIT_MS)?;
         self.kill_all(&nodes);
-        if self.world.node_mut(nodes[1].host).disk.lose_tail() {
+        if self.world.node_mut(nodes[1].host).disk.lose_log_tail() {
             self.record_event(cluster, "lose-tail");
         }
         self.clients.are_paused = false;
         self.restart_all(&nodes[..2]);
-        self.wait(SETTLE_MS)?;
+        self.wait(STABILIZE_WAIT_MS)?;
         self.restart_all(&nodes[2..]);
         self.schedule_random_faults(cluster);
         Ok(())
     }
 
-    /// Kills all members that hold neither keys nor the shard master, then restarts or decommissions each.
+    /// Kills all nodes that store neither keys nor a shard master replica, then restarts or decommissions each.
     fn kill_spare_nodes(&mut self, cluster: usize) -> Result<(), Failure> {
         (self.members(cluster).len()..DEFAULT_REPLICAS + 2)
             .try_for_each(|_| self.add_node(cluster))?;
@@ -212,7 +212,7 @@ impl LifecycleRun<'_, '_> {
         }
         self.record_event(cluster, "lose-spares");
         self.kill_all(&spares);
-        self.wait(SETTLE_MS)?;
+        self.wait(STABILIZE_WAIT_MS)?;
         self.await_service(&holders)?;
         for spare in spares {
             self.schedule_random_faults(cluster);
@@ -228,7 +228,7 @@ impl LifecycleRun<'_, '_> {
     /// Abandons a cluster, creates it again with the same flags, and then boots its old nodes.
     fn rebuild_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
         let hosts: Vec<Host> =
-            self.clusters[cluster].first_nodes.iter().map(|it| it.host).collect();
+            self.clusters[cluster].initial_nodes.iter().map(|it| it.host).collect();
         self.stop_non_members();
         let is_taken = |host| self.node_by_host.get(host).is_some_and(|it| it.cluster != cluster);
         if self.clusters.len() == CLUSTERS_MAX || hosts.iter().any(is_taken) {
@@ -242,7 +242,7 @@ impl LifecycleRun<'_, '_> {
             self.retire(node);
         }
         // Do not boot the old initial nodes: once wiped, they would be indistinguishable from the new ones.
-        let first_nodes = &self.clusters[cluster].first_nodes;
+        let first_nodes = &self.clusters[cluster].initial_nodes;
         self.retired_nodes.retain(|(node, _)| !first_nodes.contains(node));
         let rebuilt = self.create_cluster(&hosts)?;
         if hosts.len() > 1 || self.random.bool() {

@@ -1,42 +1,43 @@
-//! The payloads of limit tests, and the limits that each may hit.
+//! The contents of requests that test the server's resource limits, and the limits that each may hit.
 
 use fastrand::Rng;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_kv::Limits;
 
-use crate::cluster_spec::Spec;
+use crate::cluster_spec::ClusterSpec;
 
 /// The size of one filler value, used to exhaust memory.
 pub(crate) const FILLER_VALUE_BYTES: usize = 8 << 10;
 
-/// The size of a value that is created and deleted only to consume work, and the approximate work that costs.
+/// The size of a value created and deleted only to use up the instruction limit, and its rough instruction cost.
 const CHURN_VALUE_BYTES: usize = 128 << 10;
-const WORK_PER_CHURN: u64 = 16 << 10;
+const INSTRUCTIONS_PER_CHURN: u64 = 16 << 10;
 
-/// The most work consumed by creating and deleting values. More would make the request too large for small segments.
-const CHURN_WORK_MAX: u64 = 4_000_000;
+/// The maximum instruction count that a test request spends on creating and deleting values. More would make the
+/// request too large for small log segments.
+const CHURN_INSTRUCTIONS_MAX: u64 = 4_000_000;
 
 /// The block size of a long string value. Tests write only the start of each block, so that the value is cheap to transfer.
 const STRING_BLOCK_BYTES: usize = 16 << 10;
 
-/// The maximum number of time slices that one test request may need. More would dominate a run's time.
+/// The most execution time slices that a limit-testing request may need. More would dominate the simulation's time.
 pub(crate) const TIME_SLICES_MAX: u64 = 2_000;
 
 /// The cap on the mean instruction count of a work-limit test: longer tests are proportionally rarer.
-const MEAN_WORK_MAX: u64 = 250_000;
+const MEAN_INSTRUCTIONS_MAX: u64 = 250_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestLimit {
-    Reply,
-    Value,
-    Key,
-    Work,
+    ReplySize,
+    ValueSize,
+    KeySize,
+    Instructions,
     Memory,
-    /// The same script has already exceeded a limit in the same log entry.
+    /// The script was rejected because an earlier run of it in the same log entry exceeded a resource limit.
     AlreadyExceeded,
 }
 
-/// The part of a limit test that approaches or exceeds a limit.
+/// The commands in a test request that approach or exceed one of the server's resource limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Payload {
     /// Creates a value and returns it with `GETDEL`, to test the reply limit.
@@ -51,9 +52,9 @@ pub(crate) enum Payload {
     LongString { length: usize },
     /// Uses a key of this length, to test the key size limit.
     Key { length: usize },
-    /// Repeatedly creates and deletes a value, to test the work limit.
+    /// Repeatedly creates and deletes a value, to test the per-request instruction limit.
     CreateAndDelete { rounds: u64 },
-    /// Loops in a script.
+    /// Runs a loop in a Lua script, to test the instruction limit.
     ScriptLoop { rounds: u64 },
     /// Adds or deletes filler values, to test the memory limit.
     MemoryFiller { first_index: usize, count: usize, is_insert: bool },
@@ -63,11 +64,11 @@ impl RequestLimit {
     /// Returns the limit that an error message refers to.
     pub(super) fn from_error(error: &str) -> Option<Self> {
         let words = [
-            ("the reply would exceed", Self::Reply),
-            ("exceeds maximum allowed size", Self::Value),
-            ("the key has", Self::Key),
-            ("too much work for one call", Self::Work),
-            (" instructions", Self::Work),
+            ("the reply would exceed", Self::ReplySize),
+            ("exceeds maximum allowed size", Self::ValueSize),
+            ("the key has", Self::KeySize),
+            ("too much work for one call", Self::Instructions),
+            (" instructions", Self::Instructions),
             ("OOM command not allowed", Self::Memory),
             ("the same script has just exceeded", Self::AlreadyExceeded),
         ];
@@ -76,19 +77,19 @@ impl RequestLimit {
 
     pub(super) const fn event_name(self) -> &'static str {
         match self {
-            Self::Reply => "reply limit",
-            Self::Value => "value limit",
-            Self::Key => "key limit",
-            Self::Work | Self::AlreadyExceeded => "work limit",
+            Self::ReplySize => "reply limit",
+            Self::ValueSize => "value limit",
+            Self::KeySize => "key limit",
+            Self::Instructions | Self::AlreadyExceeded => "work limit",
             Self::Memory => "memory limit",
         }
     }
 }
 
 impl Payload {
-    pub(crate) fn random(spec: &Spec, random: &mut Rng) -> Self {
-        let Limits { reply_max, work_max, slice_work, .. } = spec.limits;
-        let values = spec.filler_values();
+    pub(crate) fn random(spec: &ClusterSpec, random: &mut Rng) -> Self {
+        let Limits { reply_max, work_max, time_slice_work, .. } = spec.limits;
+        let values = spec.values_to_fill_memory();
         if values > 0 && random.bool() {
             let (first_index, count) = (random.usize(..values), random.usize(1..=values / 2));
             return Self::MemoryFiller { first_index, count, is_insert: random.u8(..4) > 0 };
@@ -96,14 +97,15 @@ impl Payload {
         let (choice, step) = (random.u8(..16), random.usize(..3));
         let near = |limit: usize| limit - 1 + step;
         let work = [work_max / 32, random.u64(work_max / 4..=work_max), work_max + 1][step];
-        let is_cheap = work <= TIME_SLICES_MAX * slice_work && random.u64(..work) < MEAN_WORK_MAX;
+        let is_cheap =
+            work <= TIME_SLICES_MAX * time_slice_work && random.u64(..work) < MEAN_INSTRUCTIONS_MAX;
         let bulk = near(reply_max) - bulk_overhead(reply_max);
         match choice {
             0 => Self::Value { length: near(VALUE_MAX) },
             1 => Self::Value { length: [VALUE_MAX + 1, 3 * VALUE_MAX, LONG_VALUE_MAX + 1][step] },
             2 => Self::Key { length: [KEY_MAX - 1, KEY_MAX, LONG_KEY_MAX + 1][step] },
-            3 | 4 if is_cheap && work < CHURN_WORK_MAX => {
-                Self::CreateAndDelete { rounds: work.div_ceil(WORK_PER_CHURN) }
+            3 | 4 if is_cheap && work < CHURN_INSTRUCTIONS_MAX => {
+                Self::CreateAndDelete { rounds: work.div_ceil(INSTRUCTIONS_PER_CHURN) }
             }
             5 | 6 if is_cheap => Self::ScriptLoop { rounds: work },
             7 | 8 => Self::CreateValue { length: bulk },
@@ -114,7 +116,7 @@ impl Payload {
         }
     }
 
-    /// Returns the test's commands, on keys in the slot of `key`.
+    /// Returns the Redis command lines for this payload, on keys in the slot of `key`.
     pub(super) fn commands(self, key: &str) -> Vec<String> {
         let make = |key: &str, length: usize| format!("SETRANGE {key} {} x", length - 1);
         let (take, delete) = (format!("GETDEL {key}"), format!("DEL {key}"));
@@ -166,12 +168,14 @@ impl Payload {
     /// work must succeed.
     pub(super) fn may_hit_limit(self, limit: RequestLimit, limits: &Limits) -> bool {
         match (limit, self) {
-            (RequestLimit::Reply, Self::LargeReply { .. } | Self::ConsumeValue { .. })
-            | (RequestLimit::Value, Self::Value { .. })
-            | (RequestLimit::Key, Self::Key { .. }) => self.exceeds_limit(limits),
-            (RequestLimit::Work, Self::ScriptLoop { rounds }) => rounds > limits.work_max / 32,
-            (RequestLimit::Work, Self::CreateAndDelete { rounds }) => rounds > 1,
-            (RequestLimit::Work, Self::Value { .. } | Self::MemoryFiller { .. })
+            (RequestLimit::ReplySize, Self::LargeReply { .. } | Self::ConsumeValue { .. })
+            | (RequestLimit::ValueSize, Self::Value { .. })
+            | (RequestLimit::KeySize, Self::Key { .. }) => self.exceeds_limit(limits),
+            (RequestLimit::Instructions, Self::ScriptLoop { rounds }) => {
+                rounds > limits.work_max / 32
+            }
+            (RequestLimit::Instructions, Self::CreateAndDelete { rounds }) => rounds > 1,
+            (RequestLimit::Instructions, Self::Value { .. } | Self::MemoryFiller { .. })
             | (RequestLimit::Memory | RequestLimit::AlreadyExceeded, _) => true,
             _ => false,
         }

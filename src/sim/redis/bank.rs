@@ -24,7 +24,7 @@ use fastrand::Rng;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
-use self::operations::{Activity, ELEMENT_COUNT, ExpectedReply, KeyPrefixes, RoundKind};
+use self::operations::{BankOperation, ExpectedReply, KeyPrefixes, RoundKind, TOTAL_ELEMENTS};
 use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
@@ -39,7 +39,7 @@ const COMMANDS_PER_ROUND: u8 = 5;
 /// The interval between rounds of the bank workload, as a multiple of the other Redis clients' mean pause.
 pub(super) const INTERVAL_FACTOR: u64 = 2;
 
-/// The errors with which a gateway rejects cross-group work before it knows the cluster version.
+/// The errors with which a gateway rejects cross-group commands and scripts until it knows the cluster version.
 pub(super) const NOT_READY_ERRORS: [&str; 4] =
     ["CROSSSLOT", "ERR unknown command", "ERR scripts need", "ERR a script can use"];
 
@@ -47,7 +47,7 @@ pub(super) const NOT_READY_ERRORS: [&str; 4] =
 pub(crate) struct Bank {
     key_prefixes: KeyPrefixes,
     clients: Vec<BankClient>,
-    /// Combined with a round's number, this selects the round's kind of operations.
+    /// The RNG seed that, with a workload round's number, selects the kind of operations in that round.
     seed: u64,
     pub(crate) is_initialized: bool,
     /// All values that increments of the shared counter have returned.
@@ -59,10 +59,10 @@ struct BankClient {
     id: u64,
     random: Rng,
     sender: RetryingSender,
-    expected: ExpectedReply,
+    expected_reply: ExpectedReply,
     /// The operation to send immediately, as a follow-up to the last reply.
-    follow_up: Option<Activity>,
-    /// The numbers of the client's acknowledged transactions and single-slot writes.
+    follow_up: Option<BankOperation>,
+    /// How many of the client's writes were acknowledged: cross-slot transactions, then single-slot writes.
     acked_writes: [i64; 2],
     idle_until: Time,
 }
@@ -76,14 +76,14 @@ impl Bank {
         world: &mut World,
     ) -> Self {
         let key_prefixes = KeyPrefixes::new(tags);
-        world.track_slots(key_prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
+        world.register_used_slots(key_prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
         let numbers = *next_client..*next_client + BANK_CLIENTS as u64;
         *next_client = numbers.end;
         let client = |id| BankClient {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
-            expected: ExpectedReply::ListElement,
+            expected_reply: ExpectedReply::ListElement,
             follow_up: None,
             acked_writes: [0; 2],
             idle_until: Time(0),
@@ -121,8 +121,8 @@ impl Bank {
     /// Starts the final reads of all accounts, lists and sets.
     pub(crate) fn start_audit(&mut self, now: Time) {
         if self.is_initialized {
-            self.start_operation(0, Activity::Audit, now);
-            self.start_operation(1, Activity::ReadAccounts, now);
+            self.start_operation(0, BankOperation::Audit, now);
+            self.start_operation(1, BankOperation::ReadAccounts, now);
         }
     }
 
@@ -143,7 +143,8 @@ impl Bank {
             return Ok(());
         }
         let Some(event) = self.check_reply(at, &reply) else {
-            let BankClient { expected, acked_writes: counts, .. } = &self.clients[at];
+            let BankClient { expected_reply: expected, acked_writes: counts, .. } =
+                &self.clients[at];
             let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
             return Err(("a transaction across groups has a wrong reply", detail));
         };
@@ -152,7 +153,12 @@ impl Bank {
     }
 
     /// Picks an idle client's next operation, if one is due. A round starts every `period_us`.
-    fn next_operation(&mut self, at: usize, period_us: u64, world: &World) -> Option<Activity> {
+    fn next_operation(
+        &mut self,
+        at: usize,
+        period_us: u64,
+        world: &World,
+    ) -> Option<BankOperation> {
         let (client, now) = (&mut self.clients[at], world.now());
         if client.follow_up.is_some() || now < client.idle_until {
             return client.follow_up.take();
@@ -163,46 +169,46 @@ impl Bank {
             client.idle_until = Time((number + 1) * period_us);
         }
         if !self.is_initialized {
-            return (at == 0).then_some(Activity::Initialize);
+            return (at == 0).then_some(BankOperation::Initialize);
         }
-        // Whole-keyspace commands need a high work limit, and take too long with tiny time slices.
+        // Whole-keyspace commands need a high instruction limit, and take too long if they must yield very often.
         let limits = world.spec.limits;
-        let may_use_all = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
+        let may_use_all = limits.work_max > 1_000_000 && limits.time_slice_work >= 1 << 12;
         Some(round_kind.pick_next(at, may_use_all, &mut client.random))
     }
 
-    fn start_operation(&mut self, at: usize, activity: Activity, now: Time) {
+    fn start_operation(&mut self, at: usize, activity: BankOperation, now: Time) {
         let highest_count = self.counter_values.last().copied().unwrap_or(0);
         let expected = match activity {
-            Activity::Initialize => ExpectedReply::Initialized,
-            Activity::Audit => ExpectedReply::AuditTotals,
-            Activity::ReadAccounts => {
+            BankOperation::Initialize => ExpectedReply::Initialized,
+            BankOperation::Audit => ExpectedReply::AuditTotals,
+            BankOperation::ReadAccounts => {
                 ExpectedReply::Balances(self.clients.iter().map(|it| it.acked_writes[0]).collect())
             }
-            Activity::Transfer(..) | Activity::RewriteMarkerKeys => {
+            BankOperation::Transfer(..) | BankOperation::RewriteMarkerKeys => {
                 ExpectedReply::NextWriteCount(0)
             }
-            Activity::MoveListElement(..) => ExpectedReply::ListElement,
-            Activity::SingleSlotWrite => ExpectedReply::NextWriteCount(1),
-            Activity::IncrementCounter(..) => ExpectedReply::CounterAbove(highest_count),
-            Activity::ReadCounter(..) => ExpectedReply::CounterAtLeast(highest_count),
-            Activity::MoveKey(..)
-            | Activity::FindMovingKey(..)
-            | Activity::ScanForMovingKey(..) => ExpectedReply::OneKeyFound,
-            Activity::SetExpiring(place, _) => ExpectedReply::TtlSet(place),
-            Activity::Persist(place) => ExpectedReply::PersistResult(place),
-            Activity::CheckPersisted(_, exists) => ExpectedReply::KeyExists(exists),
+            BankOperation::MoveListElement(..) => ExpectedReply::ListElement,
+            BankOperation::SingleSlotWrite => ExpectedReply::NextWriteCount(1),
+            BankOperation::IncrementCounter(..) => ExpectedReply::CounterAbove(highest_count),
+            BankOperation::ReadCounter(..) => ExpectedReply::CounterAtLeast(highest_count),
+            BankOperation::MoveKey(..)
+            | BankOperation::FindMovingKey(..)
+            | BankOperation::ScanForMovingKey(..) => ExpectedReply::OneKeyFound,
+            BankOperation::SetExpiring(place, _) => ExpectedReply::TtlSet(place),
+            BankOperation::Persist(place) => ExpectedReply::PersistResult(place),
+            BankOperation::CheckPersisted(_, exists) => ExpectedReply::KeyExists(exists),
         };
         let command = self.key_prefixes.command(activity, at);
         let client = &mut self.clients[at];
-        client.expected = expected;
-        client.sender.submit(command, activity.omits_once(), now);
+        client.expected_reply = expected;
+        client.sender.submit(command, activity.skips_exactly_once(), now);
     }
 
-    /// Checks and records a reply. Returns the event name to count, or `None` if the reply is wrong.
+    /// Checks and records a reply. Returns the coverage counter to increment, or `None` if the reply is wrong.
     fn check_reply(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
         let client = &mut self.clients[at];
-        match (&client.expected, reply) {
+        match (&client.expected_reply, reply) {
             (ExpectedReply::Initialized, Reply::Null) => {
                 self.is_initialized = true;
                 Some("bank opened")
@@ -217,11 +223,11 @@ impl Bank {
                 Some("element moved across slots")
             }
             (ExpectedReply::Balances(acked), Reply::Array(values)) => {
-                are_balanced(values, acked).then_some("read across slots")
+                are_balances_valid(values, acked).then_some("read across slots")
             }
             (ExpectedReply::AuditTotals, Reply::Array(sums)) => {
-                let is_right =
-                    *sums == [0, ELEMENT_COUNT, ELEMENT_COUNT, ELEMENT_COUNT].map(Reply::Integer);
+                let is_right = *sums
+                    == [0, TOTAL_ELEMENTS, TOTAL_ELEMENTS, TOTAL_ELEMENTS].map(Reply::Integer);
                 is_right.then_some("audit across slots")
             }
             (&ExpectedReply::CounterAbove(last), &Reply::Integer(ticket)) => {
@@ -232,11 +238,11 @@ impl Bank {
             }
             (ExpectedReply::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
             (&ExpectedReply::TtlSet(place), Reply::Simple(_)) => {
-                client.follow_up = Some(Activity::Persist(place));
+                client.follow_up = Some(BankOperation::Persist(place));
                 Some("loan made")
             }
             (&ExpectedReply::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
-                client.follow_up = Some(Activity::CheckPersisted(place, kept == 1));
+                client.follow_up = Some(BankOperation::CheckPersisted(place, kept == 1));
                 Some(if kept == 1 { "loan kept" } else { "loan expired" })
             }
             (&ExpectedReply::KeyExists(exists), &Reply::Integer(found)) => {
@@ -247,7 +253,7 @@ impl Bank {
     }
 }
 
-fn are_balanced(values: &[Reply], acked: &[i64]) -> bool {
+fn are_balances_valid(values: &[Reply], acked: &[i64]) -> bool {
     let (accounts, counts) = values.split_at(values.len().saturating_sub(acked.len()));
     accounts.iter().map(parse_number).sum::<i64>() == 0
         && counts.len() == acked.len()

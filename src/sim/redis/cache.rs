@@ -23,7 +23,7 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     values: BTreeMap<Vec<u8>, CacheItem>,
-    audit: AuditPhase,
+    audit_phase: AuditPhase,
 }
 
 #[derive(Debug)]
@@ -65,16 +65,17 @@ impl Cache {
 
     /// Advances the check for lost invalidations. Returns whether to send a `PING`.
     pub(super) fn audit(&mut self, node: NodeId, world: &World, observed: &Observations) -> bool {
-        if let AuditPhase::Idle = self.audit {
+        if let AuditPhase::Idle = self.audit_phase {
             for (key, copy) in &mut self.values {
-                copy.is_stale = observed.has_changed(key, copy.length, copy.received_at);
+                copy.is_stale = observed.is_value_stale(key, copy.length, copy.received_at);
             }
             if self.values.values().any(|copy| copy.is_stale) {
-                self.audit = AuditPhase::CatchingUp(world.invariants.visible_index.clone());
+                self.audit_phase =
+                    AuditPhase::CatchingUp(world.invariants.client_visible_index.clone());
             }
         }
-        self.audit = match &self.audit {
-            AuditPhase::CatchingUp(applied) if has_caught_up(world, node, applied) => {
+        self.audit_phase = match &self.audit_phase {
+            AuditPhase::CatchingUp(applied) if is_node_caught_up(world, node, applied) => {
                 AuditPhase::FirstPing
             }
             AuditPhase::BetweenPings => AuditPhase::SecondPing,
@@ -83,10 +84,10 @@ impl Cache {
         true
     }
 
-    /// Handles a `PING` reply. After the second one, no stale value may remain cached.
+    /// Handles a reply to one of the cache check's two `PING`s. After the second, no stale value may remain cached.
     pub(super) fn handle_pong(&mut self) -> Result<(), Violation> {
-        if let AuditPhase::FirstPing = std::mem::take(&mut self.audit) {
-            self.audit = AuditPhase::BetweenPings;
+        if let AuditPhase::FirstPing = std::mem::take(&mut self.audit_phase) {
+            self.audit_phase = AuditPhase::BetweenPings;
         } else if let Some((key, copy)) = self.values.iter().find(|(_, copy)| copy.is_stale) {
             let detail = format!("{}: {copy:?}", key.escape_ascii());
             return Err(("a cached value is not invalidated", detail));
@@ -95,7 +96,7 @@ impl Cache {
     }
 }
 
-fn has_caught_up(world: &World, node: NodeId, applied: &VecMap<GroupId, Index>) -> bool {
+fn is_node_caught_up(world: &World, node: NodeId, applied: &VecMap<GroupId, Index>) -> bool {
     // A core with unprocessed input may not have passed its invalidations to the gateway yet.
     let Some(process) = &world.nodes[&node].process else { return false };
     let is_current =

@@ -18,7 +18,8 @@ use crate::world::{ClientEvent, World};
 
 const ATTEMPTS_MAX: u32 = 7;
 
-/// The odds that a pipeline's connection drops right after sending, and of sending garbage on a separate connection.
+/// The odds (one in N) of each client fault: disconnecting right after sending a pipeline, and sending garbage on a
+/// separate connection.
 const FAULT_ONE_IN: u32 = 25;
 
 #[derive(Debug)]
@@ -35,9 +36,9 @@ pub(crate) struct RedisClient {
     backlog: Vec<Request>,
     /// The session token for exactly-once (`ONCE`) commands, with the last sequence number used.
     session: Option<(Vec<u8>, u64)>,
-    /// The earliest start of the next pipeline.
+    /// The earliest time at which the client may send its next pipeline of commands.
     idle_until: Time,
-    /// The finished commands, until the run collects them.
+    /// The history records of completed commands that the simulation has not collected yet.
     pub(crate) records: Records,
 }
 
@@ -99,8 +100,8 @@ impl RedisClient {
         observed: &Observations,
     ) {
         let now = world.now();
-        let workload = workload
-            .filter(|it| now >= self.idle_until && self.pending_count() < it.outstanding_max);
+        let workload =
+            workload.filter(|it| now >= self.idle_until && self.pending_count() < it.in_flight_max);
         if let Some(workload) = workload {
             self.begin_pipeline(workload, world);
         }
@@ -175,7 +176,7 @@ impl RedisClient {
         if self.session.is_none() {
             self.connect(home, world).queue_command("SESSION OPEN", PendingReply::Session);
         }
-        for _ in 0..self.random.usize(1..=workload.outstanding_max) {
+        for _ in 0..self.random.usize(1..=workload.in_flight_max) {
             let operations = self.generator.generate(workload);
             // Skip reads of cached keys: a new read would hide that the node has stopped tracking the key.
             let mut caches = self.connections.values().filter_map(|it| it.cache.as_ref());

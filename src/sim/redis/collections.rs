@@ -27,7 +27,7 @@ const PER_CLIENT_KEYS: [&str; 4] = ["hash{one}", "list{one}", "set{other}", "zse
 const LIST_QUEUE: &str = "fifo{one}";
 const ZSET_QUEUE: &str = "ranked{other}";
 
-/// The clients that test collections. The default has none.
+/// The simulated clients that test Redis lists, hashes, sets and sorted sets. Empty by default.
 #[derive(Debug, Default)]
 pub(crate) struct CollectionClients {
     clients: VecMap<u64, Client>,
@@ -42,8 +42,9 @@ struct Client {
     model: CollectionModel,
     /// Whether this client unblocks the others with pushes, and so never blocks without a timeout itself.
     is_producer: bool,
-    /// Whether blocking pops omit `ONCE`, as in libraries. They then need a timeout, since a popped element may be lost.
-    blocks_without_once: bool,
+    /// Whether blocking pops are sent without the exactly-once wrapper `ONCE`, as Redis client libraries send them.
+    /// They then need a timeout, since a popped element may be lost.
+    pops_skip_exactly_once: bool,
     /// The commands queued for the end of the run.
     final_commands: VecDeque<String>,
     push_count: u64,
@@ -53,8 +54,8 @@ struct Client {
 impl CollectionClients {
     /// Creates the clients, numbering them from `next_client`.
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.track_slots(PER_CLIENT_KEYS.map(|key| Slot::of_key(key.as_bytes())));
-        let blocks_without_once = random.u8(..3) == 0;
+        world.register_used_slots(PER_CLIENT_KEYS.map(|key| Slot::of_key(key.as_bytes())));
+        let pops_skip_exactly_once = random.u8(..3) == 0;
         let clients = PER_CLIENT_KEYS.map(|key| {
             let id = *next_client;
             *next_client += 1;
@@ -64,7 +65,7 @@ impl CollectionClients {
                 sender: RetryingSender::new(id, random.fork()),
                 model: CollectionModel::new(key, world.spec.limits.reply_max, random),
                 is_producer: key == PER_CLIENT_KEYS[0],
-                blocks_without_once,
+                pops_skip_exactly_once,
                 final_commands: VecDeque::new(),
                 push_count: 0,
                 idle_until: Time(0),
@@ -90,7 +91,7 @@ impl CollectionClients {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let Some(reply) = client.sender.handle(event, world, observed) else { return Ok(()) };
         let (command, began) = client.sender.command.take().expect("it was answered");
-        if let Some(key) = queue_of(&command) {
+        if let Some(key) = queue_key_of(&command) {
             self.queues.entry(key).or_default().unanswered_pops +=
                 client.sender.unanswered_attempts;
         }
@@ -103,7 +104,7 @@ impl CollectionClients {
             _ => observed.count("collection"),
         }
         let (actual, span) = (numbers_in_reply(&reply), began..world.now());
-        let Some(key) = queue_of(&command) else {
+        let Some(key) = queue_key_of(&command) else {
             return client.model.apply(&command, actual.clone()).map_err(|expected| {
                 let detail = format!("{command}: {actual:?}, not {expected:?}");
                 ("a collection differs from its model", detail)
@@ -132,11 +133,11 @@ impl CollectionClients {
         self.clients.values().find_map(|it| it.command().or(it.final_commands.front()))
     }
 
-    /// Pushes an element for every pop in flight.
+    /// Unblocks the pending pop commands by queuing one push for each.
     pub(crate) fn unblock_pops(&mut self) {
         let pops =
             self.clients.values().filter_map(Client::command).filter(|it| it.contains("POP"));
-        for key in pops.filter_map(|pop| queue_of(pop)).collect::<Vec<_>>() {
+        for key in pops.filter_map(|pop| queue_key_of(pop)).collect::<Vec<_>>() {
             let producer = self.clients.values_mut().next().expect("there are clients");
             let push = producer.push_command(key);
             producer.final_commands.push_back(push);
@@ -172,7 +173,7 @@ impl Client {
                 self.sender.submit(command, false, now);
             } else if let Some(pause_us) = pause_us.filter(|_| self.idle_until <= now) {
                 let command = self.random_command();
-                let without_once = self.blocks_without_once && command.starts_with('B');
+                let without_once = self.pops_skip_exactly_once && command.starts_with('B');
                 self.sender.submit(command, without_once, now);
                 self.idle_until = now + Micros(self.random.u64(1..=2 * pause_us));
             }
@@ -186,7 +187,7 @@ impl Client {
         match self.random.u8(..20) {
             0..4 => self.push_command(key),
             4 if self.is_producer => self.push_command(key),
-            4 if !self.blocks_without_once => format!("B{pop} {key} 0"),
+            4 if !self.pops_skip_exactly_once => format!("B{pop} {key} 0"),
             4..8 => format!("B{pop} {key} {}e-3", 1 << self.random.u8(4..13)),
             8 => format!("{pop} {key} 2"),
             _ => self.model.random_command(&mut self.random),
@@ -204,7 +205,7 @@ impl Client {
     }
 }
 
-fn queue_of(command: &str) -> Option<&'static str> {
+fn queue_key_of(command: &str) -> Option<&'static str> {
     [LIST_QUEUE, ZSET_QUEUE].into_iter().find(|&key| command.split(' ').nth(1) == Some(key))
 }
 

@@ -154,7 +154,8 @@ impl Fuzzers {
 }
 
 impl CommandFuzzer {
-    /// Starts the next fuzzing step. The random command is sent early in the bank workload's next round (`period_us`).
+    /// Sends the fuzzer's next command. The random command is timed to overlap the bank workload's transactions, which
+    /// start every `period_us`.
     fn begin_step(&mut self, places: &[String], period_us: u64, now: Time) {
         let round = self.round.take().filter(|round| !round.steps.is_empty());
         let round = round.unwrap_or_else(|| self.random_round(places));
@@ -174,7 +175,8 @@ impl CommandFuzzer {
             format!("{prefix}:{}.{}.{at}:", self.id, self.round_count)
         });
         // Prefer blocking and multi-key commands: they are rare, and have the most code paths in a gateway.
-        let rows: Vec<_> = generator::group_commands().filter(|row| !row.keys.is_empty()).collect();
+        let rows: Vec<_> =
+            generator::state_machine_commands().filter(|row| !row.keys.is_empty()).collect();
         let drawn = (0..3)
             .map(|_| GeneratedCommand::random(rows[random.usize(..rows.len())], &keys, random));
         let sample = drawn.max_by_key(|it| (it.command.has(Flags::BLOCKING), it.key_count > 1));
@@ -225,7 +227,7 @@ impl CommandFuzzer {
 impl FuzzRound {
     fn check_reply(&mut self, reply: &Reply, observed: &mut Observations) -> Result<(), Violation> {
         let (step, line, expected) = self.steps.pop_front().expect("it was sent");
-        // A not-ready error does not show whether earlier attempts ran at other nodes.
+        // If this gateway is not ready, the keys' state is unknown: an earlier attempt may have run through another node.
         self.is_state_unknown |= matches!(reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)));
         if self.is_state_unknown {
             return Ok(());

@@ -1,6 +1,7 @@
 //! Redis clients that half-close their connection and keep reading. Each batch of commands uses a new connection.
 //!
-//! Under faults a node may lose a popped element or a reply, so only limit tests use them before the cluster has settled.
+//! Under faults a node may lose a popped element or a reply, so until faults end, only the tests of resource limits use
+//! these clients.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, NodeId};
@@ -33,7 +34,7 @@ impl HalfCloseClients {
         Self { client_number, connections: VecMap::new(), node }
     }
 
-    /// Connects and sends commands.
+    /// Opens a single-use Redis connection, and queues `commands` on it.
     pub(crate) fn start(
         &mut self,
         commands: &[String],

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_history::{Operation, Record};
 
-use super::order::{OrderKey, PipelineOrders};
+use super::order::{OrderKey, PipelineOrderChecker};
 use crate::workload::LIST_PREFIX;
 
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
-    pub(crate) pipelines: PipelineOrders,
+    pub(crate) pipelines: PipelineOrderChecker,
     /// Counts of notable events, which show that the checks were exercised.
-    pub(crate) event_counts: BTreeMap<&'static str, u64>,
+    pub(crate) coverage_counts: BTreeMap<&'static str, u64>,
     /// The greatest observed length of each list.
     list_lengths: BTreeMap<Vec<u8>, usize>,
     /// When the latest acknowledged overwrite of each key began.
@@ -21,7 +21,7 @@ pub(crate) struct Observations {
 
 impl Observations {
     pub(crate) fn count(&mut self, event: &'static str) {
-        *self.event_counts.entry(event).or_default() += 1;
+        *self.coverage_counts.entry(event).or_default() += 1;
     }
 
     /// Records a completed command, with the connection on which it ran if that is known.
@@ -44,7 +44,7 @@ impl Observations {
     }
 
     /// Whether a value of this length, received at this time, has certainly changed since it was read.
-    pub(super) fn has_changed(&self, key: &[u8], length: usize, received: Time) -> bool {
+    pub(super) fn is_value_stale(&self, key: &[u8], length: usize, received: Time) -> bool {
         self.list_lengths.get(key) > Some(&length) || self.overwritten_at.get(key) > Some(&received)
     }
 }

@@ -9,7 +9,9 @@ use sunstar_base::{ConnectionId, Slot};
 
 /// The answered commands on lists, in the order in which each connection sent them.
 #[derive(Debug, Default)]
-pub(crate) struct PipelineOrders(BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>);
+pub(crate) struct PipelineOrderChecker(
+    BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>,
+);
 
 /// A command's position in the order of all commands on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +21,7 @@ pub(super) struct OrderKey {
     pub(super) is_read: bool,
 }
 
-impl PipelineOrders {
+impl PipelineOrderChecker {
     pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: OrderKey) {
         let pipeline = self.0.entry((connection, Slot::of_key(key))).or_default();
         pipeline.push_back((key.escape_ascii().to_string(), rank));
@@ -27,7 +29,7 @@ impl PipelineOrders {
 
     /// Describes the first commands of the pipelines that form an ordering cycle, if there is one.
     pub(crate) fn find_cycle(mut self) -> Option<String> {
-        // Collect each key's ranks in descending order, so that the earliest can be popped.
+        // Sort each key's command positions in descending order, so that the earliest can be popped.
         let mut ranks: BTreeMap<String, Vec<OrderKey>> = BTreeMap::new();
         for (key, rank) in self.0.values().flatten() {
             ranks.entry(key.clone()).or_default().push(*rank);
@@ -53,7 +55,7 @@ mod tests {
 
     /// Checks pipelines whose commands are written as `r` (read) or `w` (write), a key, and the resulting list length.
     fn is_in_order(all: &[&str]) -> bool {
-        let mut pipelines = PipelineOrders::default();
+        let mut pipelines = PipelineOrderChecker::default();
         for (connection, commands) in (0..).map(ConnectionId).zip(all) {
             for word in commands.split(' ').map(str::as_bytes) {
                 let rank =

@@ -27,14 +27,14 @@ const START_JITTER_US: u64 = 2_000;
 const WRITE_SCRIPT: &str = "return\tredis.call('zadd',KEYS[1],'GT',ARGV[1],ARGV[2])";
 
 /// A write sequence number for each client.
-type WriteNumbers = [i64; CLIENT_COUNT];
+type ClientWriteSeqs = [i64; CLIENT_COUNT];
 
 #[derive(Debug, Default)]
 pub(crate) struct PipelineChecker {
     clients: Vec<PipelineClient>,
     /// The highest write number of each client seen by any completed pipeline.
-    highest_seen: WriteNumbers,
-    /// The client, key index and number of every acknowledged write.
+    latest_seen_writes: ClientWriteSeqs,
+    /// Every acknowledged write, as (client, key index, the client's write sequence number).
     acked_writes: BTreeSet<(usize, usize, i64)>,
 }
 
@@ -54,9 +54,9 @@ struct PipelineClient {
 struct Pipeline {
     sent_at: Time,
     label: String,
-    /// The highest write numbers that had been seen when the pipeline started.
-    seen_at_start: WriteNumbers,
-    /// The key index of each command, with its write number if it is a write.
+    /// The highest write sequence numbers that had been observed when this pipeline was sent.
+    seen_at_start: ClientWriteSeqs,
+    /// For each command, the index of its key and, for a write, the client's write sequence number.
     commands: Vec<(usize, Option<i64>)>,
     replies: Vec<Reply>,
     /// The pipeline's writes that a reader failed to see, each with a description.
@@ -67,7 +67,7 @@ impl PipelineChecker {
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
         let slots =
             (0..KEY_COUNT).step_by(4).map(|key_index| Slot::of_key(key_name(key_index).as_bytes()));
-        world.track_slots(slots);
+        world.register_used_slots(slots);
         let numbers = *next_client..*next_client + CLIENT_COUNT as u64;
         *next_client = numbers.end;
         let client = |id| PipelineClient {
@@ -97,8 +97,8 @@ impl PipelineChecker {
             if client.connection.as_ref().is_some_and(|it| it.is_node_retired(world)) {
                 client.disconnect(world);
             }
-            // All clients wake at the same time, so that their pipelines overlap. A shortened pause cuts a long wait
-            // short, which could otherwise outlast the migration that it targets.
+            // All clients wake at the same time, so that their pipelines overlap. If `pause_us` has dropped, wake a
+            // client early, or it could sleep through the slot migration under test.
             let is_due = |period: &u64| {
                 client.idle_until <= now || client.idle_until.0 > now.0 + period + START_JITTER_US
             };
@@ -107,7 +107,7 @@ impl PipelineChecker {
                 client.idle_until = Time((now.0 / period + 1) * period)
                     + Micros(client.random.u64(..START_JITTER_US));
                 world.set_timer(client.id, client.idle_until);
-                client.send_pipeline(at, self.highest_seen, world);
+                client.send_pipeline(at, self.latest_seen_writes, world);
             }
             if let Some(connection) = &mut client.connection {
                 connection.flush(world);
@@ -127,10 +127,10 @@ impl PipelineChecker {
         let pipeline = pipeline.filter(|it| world.env.pipelines_unordered_at < it.sent_at);
         let Some(pipeline) = pipeline else { return Ok(()) };
         observed.count("pipeline across slots");
-        if let Some(event) = migration_event(world) {
+        if let Some(event) = migration_counter_name(world) {
             observed.count(event);
             // Ignore errors in a new cluster: it may still run cluster version 1, which lacks the pipelines' commands.
-            let is_ready = world.env.map.layout != Layout::New;
+            let is_ready = world.env.newest_map.layout != Layout::New;
             if is_ready && pipeline.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
                 observed.count("error while spreading");
             }
@@ -170,11 +170,11 @@ impl PipelineChecker {
                 }
             }
         }
-        self.highest_seen.iter_mut().zip(known).for_each(|(all, own)| *all = own.max(*all));
+        self.latest_seen_writes.iter_mut().zip(known).for_each(|(all, own)| *all = own.max(*all));
         Ok(())
     }
 
-    /// Checks a read that returned a client's write number `found`, when its write `known` had already taken effect.
+    /// Checks for a stale read: it returned `client`'s write number `found` after write number `known` took effect.
     fn check_read(
         &mut self,
         client: usize,
@@ -201,13 +201,13 @@ impl PipelineChecker {
 }
 
 impl PipelineClient {
-    fn send_pipeline(&mut self, at: usize, seen_at_start: WriteNumbers, world: &mut World) {
+    fn send_pipeline(&mut self, at: usize, seen_at_start: ClientWriteSeqs, world: &mut World) {
         let connection = self.connection.get_or_insert_with(|| {
             let node = self.random.choice(world.members()).expect("a cluster has members");
             self.last_connection.0 += 1;
             Connection::open(self.last_connection, node, world)
         });
-        // Pick the pipeline's share of writes, in quarters.
+        // Pick how many of every four commands in the pipeline are writes, on average.
         let writes_in_four = self.random.choice([0, 0, 2, 4]).expect("there are some");
         let (mut commands, mut lines) = (Vec::new(), Vec::new());
         for _ in 0..self.random.usize(2..=PIPELINE_LENGTH_MAX) {
@@ -262,9 +262,9 @@ impl PipelineClient {
     }
 }
 
-/// Returns the event name for a pipeline that ran while the cluster was moving slots automatically.
-fn migration_event(world: &World) -> Option<&'static str> {
-    let event = match world.env.map.layout {
+/// Returns the coverage counter to increment if a pipeline ran during an automatic slot migration.
+fn migration_counter_name(world: &World) -> Option<&'static str> {
+    let event = match world.env.newest_map.layout {
         Layout::New => "pipeline while gathering",
         Layout::Outgrown { .. } => "pipeline while spreading",
         _ => return None,

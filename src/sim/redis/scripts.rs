@@ -15,7 +15,7 @@ use sunstar_kv::Limits;
 use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::limit_trials::TIME_SLICES_MAX;
-use crate::plan::HIGH_WORK_LIMIT;
+use crate::plan::HIGH_INSTRUCTION_LIMIT;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
@@ -42,7 +42,7 @@ const MEMORY_HOG_SCRIPT: (&str, &str) = (
     "ERR Script exceeded the limit of 64 MiB",
 );
 
-/// The odds that a run with a low work limit sends an endless script.
+/// The odds (one in N) that a run with a low instruction limit sends a script that loops forever.
 const LOOP_ONE_IN: u8 = 4;
 
 #[derive(Debug)]
@@ -66,19 +66,19 @@ enum ExpectedReply {
     Library,
     /// The reply must be the count of script executions, increased by this amount.
     RunCount(i64),
-    /// An error with this prefix. The run counter increases unless a limit was exceeded.
+    /// An error with this prefix. The script still counts as executed, unless it exceeded a resource limit.
     Error(&'static str),
 }
 
 impl ScriptClient {
     pub(crate) fn new(id: u64, random: &mut Rng, world: &mut World) -> Self {
         // Include slot 0, which stores the script registry.
-        world.track_slots([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
-        let Limits { work_max, slice_work, .. } = world.spec.limits;
-        let over_limit_script = if work_max == HIGH_WORK_LIMIT {
+        world.register_used_slots([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
+        let Limits { work_max, time_slice_work, .. } = world.spec.limits;
+        let over_limit_script = if work_max == HIGH_INSTRUCTION_LIMIT {
             Some(MEMORY_HOG_SCRIPT)
         } else {
-            (work_max <= TIME_SLICES_MAX * slice_work && random.u8(..LOOP_ONE_IN) == 0)
+            (work_max <= TIME_SLICES_MAX * time_slice_work && random.u8(..LOOP_ONE_IN) == 0)
                 .then_some(LOOPING_SCRIPT)
         };
         Self {
@@ -112,7 +112,7 @@ impl ScriptClient {
         self.sender.poll(self.idle_until, world);
     }
 
-    /// Starts the final read of the run counter.
+    /// Starts the final read of the key that counts script executions.
     pub(crate) fn start_audit(&mut self, now: Time) {
         self.start_command(0, now);
     }
@@ -138,7 +138,7 @@ impl ScriptClient {
                 self.runs = runs;
                 observed.count(if command.starts_with("FCALL") { "function" } else { "script" });
             }
-            // An earlier attempt, whose connection broke, exceeded the limit in the same log entry.
+            // The retry was rejected because an attempt whose connection broke hit a resource limit in the same log entry.
             (ExpectedReply::Error(start), Reply::Error(error))
                 if start != FAILING_SCRIPT.1
                     && error.starts_with("ERR not executed: the same script") => {}
@@ -162,7 +162,7 @@ impl ScriptClient {
         };
         let (command, expected) = match (choice, &self.sha) {
             (0, _) => {
-                let source = single_word("return tonumber(redis.call('get', KEYS[1]) or 0)");
+                let source = spaces_to_tabs("return tonumber(redis.call('get', KEYS[1]) or 0)");
                 (format!("EVAL_RO {source} {keys}"), ExpectedReply::RunCount(0))
             }
             (1, _) => {
@@ -176,7 +176,7 @@ impl ScriptClient {
                 (format!("FCALL curious {keys}"), ExpectedReply::RunCount(1))
             }
             (5..8, _) => {
-                let library = single_word(&format!(
+                let library = spaces_to_tabs(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",
                     counting_script(DETERMINISM_SCRIPT)
                 ));
@@ -197,10 +197,10 @@ impl ScriptClient {
 }
 
 fn counting_script(body: &str) -> String {
-    single_word(&format!("local runs = redis.call('incr', KEYS[1]) {body}"))
+    spaces_to_tabs(&format!("local runs = redis.call('incr', KEYS[1]) {body}"))
 }
 
 /// Replaces spaces with tabs, so that Lua source stays one word of a space-separated command.
-fn single_word(source: &str) -> String {
+fn spaces_to_tabs(source: &str) -> String {
     source.replace(' ', "\t")
 }

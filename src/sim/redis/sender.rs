@@ -30,7 +30,7 @@ pub(super) struct RetryingSender {
     /// The pending command and its start time.
     pub(super) command: Option<(String, Time)>,
     /// Whether the command is sent without the exactly-once wrapper `ONCE`.
-    without_once: bool,
+    skips_exactly_once: bool,
     /// The number of attempts without deduplication (`ONCE`) that got no definite reply, and so may have run.
     pub(super) unanswered_attempts: usize,
     failures: u32,
@@ -50,7 +50,7 @@ impl RetryingSender {
             session: None,
             sequence: 0,
             command: None,
-            without_once: false,
+            skips_exactly_once: false,
             unanswered_attempts: 0,
             failures: 0,
             due_at: None,
@@ -58,14 +58,14 @@ impl RetryingSender {
     }
 
     pub(super) fn submit(&mut self, command: String, without_once: bool, now: Time) {
-        (self.without_once, self.unanswered_attempts) = (without_once, 0);
+        (self.skips_exactly_once, self.unanswered_attempts) = (without_once, 0);
         (self.command, self.failures, self.due_at) = (Some((command, now)), 0, Some(now));
         self.sequence += 1;
     }
 
     /// Retries a command that a gateway rejected, if an earlier exactly-once (`ONCE`) attempt may have run.
     pub(super) fn retry_if_uncertain(&mut self, command: String, began: Time, world: &mut World) {
-        if self.failures > 0 && !self.without_once {
+        if self.failures > 0 && !self.skips_exactly_once {
             self.command = Some((command, began));
             self.fail_attempt(world);
         }
@@ -123,7 +123,8 @@ impl RetryingSender {
         }
         match &reply {
             Reply::Error(error) if is_refusal(error) || error.starts_with("UNCERTAIN") => {
-                self.unanswered_attempts += usize::from(self.without_once && !is_refusal(error));
+                self.unanswered_attempts +=
+                    usize::from(self.skips_exactly_once && !is_refusal(error));
                 self.fail_attempt(world);
                 self.redirect_target =
                     error.rsplit(' ').next().and_then(Port::resolve).map(|(node, _)| node);
@@ -147,7 +148,7 @@ impl RetryingSender {
         });
         let line = match &self.session {
             None => "SESSION OPEN",
-            Some(_) if self.without_once => command,
+            Some(_) if self.skips_exactly_once => command,
             Some(session) => match written_key(command) {
                 Some(key) => &format!("ONCE {key} {session} {} {command}", self.sequence),
                 None => command,
@@ -163,7 +164,7 @@ impl RetryingSender {
     fn fail_attempt(&mut self, world: &mut World) {
         if let Some(connection) = self.connection.take() {
             world.close(connection.id);
-            if self.without_once && connection.is_established {
+            if self.skips_exactly_once && connection.is_established {
                 self.unanswered_attempts += connection.pending_replies.len();
             }
         }
@@ -173,7 +174,7 @@ impl RetryingSender {
     }
 }
 
-/// The first key of a command, unless it only reads.
+/// Returns a write command's first key, or `None` for a read-only command.
 fn written_key(line: &str) -> Option<&str> {
     let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     let command = Command::from_args(&args).expect("a command");

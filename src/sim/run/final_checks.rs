@@ -7,7 +7,7 @@ use sunstar_reactor::Reactor;
 
 use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
 use crate::run_report::Failure;
-use crate::workload::{find_torn_batch, key_in_slots};
+use crate::workload::{find_non_atomic_batch, key_in_slots};
 
 /// How long clients keep running after the faults have stopped.
 const FAULT_FREE_TIME: Micros = Micros::from_secs(2);
@@ -15,7 +15,7 @@ const FAULT_FREE_TIME: Micros = Micros::from_secs(2);
 /// The number of election timeouts within which all replicas must converge once commands stop.
 const CONVERGENCE_ELECTION_TIMEOUTS: u64 = 60;
 
-/// The additional time for slots to reach their owners, regardless of the number of epochs.
+/// The extra time allowed for all slot migrations to finish, however many shard map changes are pending.
 const MIGRATION_TIMEOUT: Micros = Micros::from_secs(120);
 /// How many times the convergence deadline may pass while slots are still moving.
 const CONVERGENCE_ATTEMPTS: u32 = 5;
@@ -23,7 +23,7 @@ const CONVERGENCE_ATTEMPTS: u32 = 5;
 impl Run<'_, '_> {
     /// Checks that each group accepts a write soon after the last fault.
     pub(super) fn check_liveness(&mut self) -> Result<(), Failure> {
-        let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let bound = self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
         let map = self.world.map().clone();
         let options = Options {
             operation_timeout: Micros(2 * bound.0),
@@ -35,7 +35,8 @@ impl Run<'_, '_> {
         let mut probes = Vec::new();
         for group in map.groups.iter().map(|group| group.id) {
             let (owned, served) = (map.owned_slots(group), self.world.served_slots(group));
-            // Also write to a slot that has not reached this owner yet, since clients must find its current holder.
+            // Also write to a slot that has not migrated to this group yet: clients must find the group that still
+            // serves it.
             let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
             let keys = [&owned, &elsewhere].map(|slots| key_in_slots(slots, "probe"));
             for key in keys.into_iter().flatten() {
@@ -66,7 +67,7 @@ impl Run<'_, '_> {
     /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
     fn longest_range_lease(&self) -> Micros {
         let seen = self.world.reactors().flat_map(Reactor::open_txns);
-        // Only transactions that lock slot ranges have a start time of 0.
+        // A start time of 0 identifies the transactions that lock whole slot ranges.
         let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
         let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
         Micros::from_millis(longest.unwrap_or(0).into())
@@ -90,12 +91,12 @@ impl Run<'_, '_> {
 
     /// Waits until all replicas have the same state.
     pub(super) fn await_convergence(&mut self) -> Result<(), Failure> {
-        let (timeout, mut moved) = (self.election_timeouts(CONVERGENCE_ELECTION_TIMEOUTS), 0);
+        let (timeout, mut moved) = (self.n_election_timeouts(CONVERGENCE_ELECTION_TIMEOUTS), 0);
         // Extend the deadline as long as slots are still reaching their owners.
         for _ in 0..CONVERGENCE_ATTEMPTS {
             let until = self.world.now() + timeout + MIGRATION_TIMEOUT;
-            self.run_while(until, |run| !run.world.is_steady())?;
-            if self.world.is_steady() {
+            self.run_while(until, |run| !run.world.has_converged())?;
+            if self.world.has_converged() {
                 return Ok(());
             }
             if std::mem::replace(&mut moved, self.world.slots_moved()) == self.world.slots_moved() {
@@ -147,7 +148,7 @@ impl Run<'_, '_> {
         let held = read.filter_map(|record| {
             Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
         });
-        if let Some((token, missing)) = find_torn_batch(&self.records, &held.collect()) {
+        if let Some((token, missing)) = find_non_atomic_batch(&self.records, &held.collect()) {
             let missing: Vec<_> =
                 missing.iter().map(|key| key.escape_ascii().to_string()).collect();
             let detail = format!("{} is not in {}", token.escape_ascii(), missing.join(", "));

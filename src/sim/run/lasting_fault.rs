@@ -1,18 +1,18 @@
-//! The lasting-fault phase, which replaces the random faults if `Limits::siege` is set.
+//! The simulation phase that injects one long-lasting fault instead of random faults, if `RunOptions::siege` is set.
 
 use sunstar_base::{Micros, Slot, Time};
 
 use super::super::lasting_fault::{LastingFault, LastingFaultInjector, WARM_UP_TIME};
 use super::super::probes::Guarantee::{self, Availability, ExpiryCleanup, Ttl, Watch};
-use super::super::probes::Probe;
+use super::super::probes::GuaranteeProbe;
 use super::super::run_report::Failure;
 use super::{NEVER, Run};
 
-/// The minimum time from the last map change to the end of the fault, which exposes permanently frozen slots.
-const QUIET_PERIOD: Micros = Micros::from_secs(6);
+/// The minimum time that the fault outlasts the last shard map change, to expose slots stuck in migration.
+const MAP_QUIET_PERIOD: Micros = Micros::from_secs(6);
 
 /// The time limit for bringing wiped nodes back into all groups.
-const RESTORE_TIMEOUT: Micros = Micros::from_secs(60);
+const REJOIN_TIMEOUT: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     /// Runs the clients while slots move and one fault persists.
@@ -33,17 +33,17 @@ impl Run<'_, '_> {
         }
         self.plan.workload.clients += probes.len();
         let (slots, until) =
-            (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_time.0));
+            (keys.iter().map(|key| Slot::of_key(key)), Time(self.plan.fault_duration.0));
         self.lasting_fault =
             Some(LastingFaultInjector::new(kind, slots.collect(), until, self.random.fork()));
         self.is_load_on = true;
         if kind == LastingFault::Quorum {
             self.restore_voters(until)?;
         }
-        self.run_until(until + QUIET_PERIOD)?;
+        self.run_until(until + MAP_QUIET_PERIOD)?;
         while let Some(slot) = self.world.unmigrated_slot() {
             let moved = self.world.slots_moved();
-            self.run_until(self.world.now() + QUIET_PERIOD)?;
+            self.run_until(self.world.now() + MAP_QUIET_PERIOD)?;
             if moved == self.world.slots_moved() {
                 let detail = format!("{slot}\n{}", self.world.describe_replicas());
                 let what = "a slot waits for a fault that does not concern it";
@@ -69,7 +69,8 @@ impl Run<'_, '_> {
             let detail = format!("{slot}, frozen by {source}\n{}", self.world.describe_replicas());
             return Err(self.failure("a slot is served by nobody while a fault lasts", detail));
         }
-        let mut probes = self.clients.values_mut().filter_map(|client| client.probe.as_mut());
+        let mut probes =
+            self.clients.values_mut().filter_map(|client| client.guarantee_probe.as_mut());
         let looked = probes.try_for_each(|probe| probe.check_overdue(&self.world));
         looked.map_err(|(what, detail)| self.failure(what, detail))
     }
@@ -77,7 +78,7 @@ impl Run<'_, '_> {
     /// Keeps re-adding voters, as an operator would, until the time `until` has passed and all nodes vote again.
     fn restore_voters(&mut self, until: Time) -> Result<(), Failure> {
         while !self.world.restore_voters() || self.world.now() < until {
-            if self.world.now() > until + RESTORE_TIMEOUT {
+            if self.world.now() > until + REJOIN_TIMEOUT {
                 let detail = self.world.describe_replicas();
                 return Err(self.failure("a recovered group does not get its voters back", detail));
             }
@@ -87,9 +88,9 @@ impl Run<'_, '_> {
     }
 
     fn add_probe(&mut self, guarantee: Guarantee, keys: Vec<Vec<u8>>) -> Result<u64, Failure> {
-        let probe = Probe::new(guarantee, keys, &self.world, self.random.fork());
+        let probe = GuaranteeProbe::new(guarantee, keys, &self.world, self.random.fork());
         let number = self.add_client(self.plan.client_options, NEVER);
-        self.client(number).probe = Some(probe);
+        self.client(number).guarantee_probe = Some(probe);
         self.poll_client(number).map(|()| number)
     }
 }

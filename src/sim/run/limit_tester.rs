@@ -1,4 +1,4 @@
-//! The part of a run that sends the limit tests (trials), and checks their effects at the end.
+//! Sends requests that test the server's resource limits (trials), and checks their effects at the end of the run.
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::ColdSort;
@@ -11,14 +11,14 @@ use crate::limit_trials::{LimitTrials, Payload, TrialOutcome};
 use crate::redis::HalfCloseClients;
 use crate::run_report::Failure;
 
-/// The hash tags of the limit tests' keys. Other clients use the same slots.
+/// The hash tags of the keys used to test resource limits. Other clients use the same slots.
 pub(super) const HASH_TAGS: [&str; 2] = ["tag0", "other"];
 
-/// The approximate number of limit test batches per run, and the maximum number of new tests in a batch.
+/// Roughly how many batches of limit-testing requests a run sends, and the most new requests in one batch.
 const BATCHES_PER_RUN: u64 = 10;
 const TRIALS_PER_BATCH_MAX: usize = 4;
 
-/// The placeholder test number of the request that opens the `ONCE` session.
+/// The reserved ID of the request that opens the session for exactly-once (`ONCE`) commands.
 const OPEN_SESSION_ID: usize = usize::MAX;
 
 /// The time limit for a request to a cluster without faults.
@@ -27,14 +27,14 @@ pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
 #[derive(Debug)]
 pub(super) struct LimitTester {
     trials: LimitTrials,
-    /// The Redis connections, one for each batch of tests.
+    /// The Redis connections, one for each batch of requests that test a resource limit.
     pub(super) redis_clients: HalfCloseClients,
-    /// The open Redis connections, each with the numbers of its tests.
-    open_batches: Vec<(ConnectionId, Vec<usize>)>,
-    /// The exactly-once (`ONCE`) tests that the next batch retries.
+    /// The open Redis connections, each with the IDs of the limit-testing requests sent on it.
+    trials_by_connection: Vec<(ConnectionId, Vec<usize>)>,
+    /// The indexes of the exactly-once (`ONCE`) test requests to resend with the next batch.
     retries: Vec<usize>,
     /// Whether all groups have reached a cluster version that rolls back a request which exceeds a limit.
-    pub(super) is_upgraded: bool,
+    pub(super) supports_rollback: bool,
     pub(super) has_stopped: bool,
     random: fastrand::Rng,
 }
@@ -44,9 +44,9 @@ impl LimitTester {
         Self {
             trials: LimitTrials::default(),
             redis_clients: HalfCloseClients::new(number, sunstar_base::NodeId::default()),
-            open_batches: Vec::new(),
+            trials_by_connection: Vec::new(),
             retries: Vec::new(),
-            is_upgraded: false,
+            supports_rollback: false,
             has_stopped: false,
             random,
         }
@@ -55,16 +55,17 @@ impl LimitTester {
 
 impl Run<'_, '_> {
     /// Checks the Redis replies to limit tests, and occasionally sends a new batch.
-    pub(super) fn drive_trials(&mut self) -> Result<(), Failure> {
+    pub(super) fn drive_limit_tests(&mut self) -> Result<(), Failure> {
         self.collect_redis_trials()?;
         let tester = &mut self.tester;
-        let rounds = self.plan.fault_time.0 / ROUND_INTERVAL.0;
+        let rounds = self.plan.fault_duration.0 / ROUND_INTERVAL.0;
         if !self.is_load_on || tester.has_stopped || tester.random.u64(..rounds) >= BATCHES_PER_RUN
         {
             return Ok(());
         }
-        self.tester.is_upgraded = self.tester.is_upgraded || self.all_groups_roll_back();
-        if !self.tester.is_upgraded {
+        self.tester.supports_rollback =
+            self.tester.supports_rollback || self.all_groups_roll_back();
+        if !self.tester.supports_rollback {
             return Ok(());
         }
         let LimitTester { trials, retries, random, .. } = &mut self.tester;
@@ -85,7 +86,7 @@ impl Run<'_, '_> {
         self.send_native_trials(&batch)
     }
 
-    /// Checks the outcomes of the limit tests that an active native client has sent.
+    /// Checks the outcomes of the requests that an active native-protocol client sent to test resource limits.
     pub(super) fn collect_native_trials(&mut self, client: u64) -> Result<(), Failure> {
         let client = self.clients.get_mut(&client).filter(|client| client.is_active);
         for (number, outcome) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
@@ -102,11 +103,11 @@ impl Run<'_, '_> {
     }
 
     pub(super) fn has_pending_trials(&self) -> bool {
-        !self.tester.open_batches.is_empty()
+        !self.tester.trials_by_connection.is_empty()
             || self.clients.values().any(Client::has_pending_trials)
     }
 
-    /// Reads and checks the keys that the limit tests have written.
+    /// Reads back and checks the keys written by the requests that tested resource limits.
     pub(super) fn audit_trials(&mut self) -> Result<(), Failure> {
         let keys = self.tester.trials.keys_to_check();
         let reads: Vec<_> = keys.map(|key| (key.to_owned(), call_of(["STRLEN", key]))).collect();
@@ -135,7 +136,7 @@ impl Run<'_, '_> {
             ..Options::default()
         };
         let (client, now) = (self.add_client(options, NEVER), self.world.now());
-        // Disable chunking: chunks need memory, so a chunked `DEL` could be rejected.
+        // Do not split requests into chunks: chunks need server memory, so a full node could reject a chunked `DEL`.
         self.client(client).use_default_chunks();
         for (number, (key, call)) in calls.iter().enumerate() {
             self.client(client).submit_limit_test(number, key, call, reads, now);
@@ -177,19 +178,20 @@ impl Run<'_, '_> {
 
     /// Sends limit tests over RESP, usually to the slot's leader so that they also run without `--resp-forward`.
     fn send_redis_trials(&mut self, batch: Vec<usize>, slot: Slot) {
-        let LimitTester { trials, redis_clients, open_batches, random, .. } = &mut self.tester;
+        let LimitTester { trials, redis_clients, trials_by_connection, random, .. } =
+            &mut self.tester;
         let leader = self.world.invariants.leader_of(self.world.map().group_of(slot));
         let node = leader.filter(|_| random.u8(..4) > 0).or(random.choice(self.world.members()));
         redis_clients.node = node.expect("a cluster has members");
         let lines: Vec<_> =
             batch.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
-        open_batches.push((redis_clients.start(&lines, true, &mut self.world), batch));
+        trials_by_connection.push((redis_clients.start(&lines, true, &mut self.world), batch));
     }
 
     fn collect_redis_trials(&mut self) -> Result<(), Failure> {
-        let LimitTester { trials, redis_clients, open_batches, .. } = &mut self.tester;
+        let LimitTester { trials, redis_clients, trials_by_connection, .. } = &mut self.tester;
         let mut outcomes = Vec::new();
-        open_batches.retain(|(connection, batch)| {
+        trials_by_connection.retain(|(connection, batch)| {
             let Some(replies) = redis_clients.replies(*connection) else { return true };
             let mut replies = replies.iter();
             for &number in batch {

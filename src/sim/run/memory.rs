@@ -14,10 +14,10 @@ use crate::limit_trials::{FILLER_VALUE_BYTES, TrialOutcome, filler_key};
 use crate::run_report::Failure;
 
 /// The fixed part of the documented memory overshoot: a node may exceed its limit by a quarter plus this many bytes.
-const EXCESS_BYTES_MAX: u64 = 8 << 20;
+const MEMORY_OVERSHOOT_MAX: u64 = 8 << 20;
 
-/// The extra bytes allowed per group for sessions and their small replies, which full memory never rejects.
-const SESSIONS_BYTES: u64 = 4 << 10;
+/// The extra bytes allowed per group for sessions and their cached replies, which are stored even if memory is full.
+const SESSION_BYTES_PER_GROUP: u64 = 4 << 10;
 
 /// How long writes may still be rejected after memory was freed.
 const RECOVERY_TIMEOUT: Micros = Micros::from_secs(5);
@@ -30,15 +30,15 @@ impl Run<'_, '_> {
     /// Checks the memory bound that must hold even under faults.
     pub(super) fn check_memory_bound(&self) -> Result<(), Failure> {
         let memory = self.plan.spec.memory_max;
-        if self.plan.spec.filler_values() == 0 {
+        if self.plan.spec.values_to_fill_memory() == 0 {
             return Ok(());
         }
-        self.check_memory(memory + memory / 4 + EXCESS_BYTES_MAX)
+        self.check_memory(memory + memory / 4 + MEMORY_OVERSHOOT_MAX)
     }
 
-    /// Stops the limit tests and deletes their filler values, because the later phases need writes to succeed.
-    pub(super) fn delete_filler(&mut self) -> Result<(), Failure> {
-        let values = self.plan.spec.filler_values();
+    /// Stops testing resource limits and deletes the values that fill memory, so that later phases can write.
+    pub(super) fn free_filled_memory(&mut self) -> Result<(), Failure> {
+        let values = self.plan.spec.values_to_fill_memory();
         if values == 0 {
             return Ok(());
         }
@@ -50,17 +50,18 @@ impl Run<'_, '_> {
 
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_memory(&mut self) -> Result<(), Failure> {
-        let values = self.plan.spec.filler_values();
+        let values = self.plan.spec.values_to_fill_memory();
         if values == 0 || !self.all_groups_roll_back() {
             return Ok(());
         }
         let tags = self.tag_of_each_group();
         let held = self.state_bytes().map(|(_, bytes)| bytes).max().unwrap_or(0);
-        let bytes_max = held.max(self.plan.spec.memory_max) + SESSIONS_BYTES * tags.len() as u64;
+        let bytes_max =
+            held.max(self.plan.spec.memory_max) + SESSION_BYTES_PER_GROUP * tags.len() as u64;
         let (mut next, mut count) = (0, values / 2);
         while count > 0 {
             let calls: Vec<KeyedCommand> =
-                tags.iter().map(|tag| fill_request(tag, next..next + count)).collect();
+                tags.iter().map(|tag| memory_fill_request(tag, next..next + count)).collect();
             let told = self.run_requests(&calls, false)?;
             self.check_memory(bytes_max)?;
             next += count;
@@ -69,15 +70,18 @@ impl Run<'_, '_> {
             }
         }
         self.observations.count("memory filled");
-        let pair =
-            |tag: &String| [fill_request(tag, next..next + values), delete_request(tag, 0..next)];
+        let pair = |tag: &String| {
+            [memory_fill_request(tag, next..next + values), delete_request(tag, 0..next)]
+        };
         let told = self.run_requests(&tags.iter().flat_map(pair).collect::<Vec<_>>(), false)?;
         if !told.chunks(2).all(|told| matches!(told[1], TrialOutcome::Reply(Reply::Integer(_)))) {
             return Err(self.failure("full memory refuses a deletion", format!("{told:?}")));
         }
         self.check_memory(bytes_max)?;
         let until = self.world.now() + RECOVERY_TIMEOUT;
-        while self.run_requests(&[fill_request(&tags[0], 0..1)], false)? == [MEMORY_FULL_ERROR] {
+        while self.run_requests(&[memory_fill_request(&tags[0], 0..1)], false)?
+            == [MEMORY_FULL_ERROR]
+        {
             if self.world.now() > until {
                 return Err(self
                     .failure("memory that was freed is refused", self.world.describe_replicas()));
@@ -126,7 +130,7 @@ impl Run<'_, '_> {
 }
 
 /// Builds a small transaction that creates large values.
-fn fill_request(tag: &str, numbers: std::ops::Range<usize>) -> KeyedCommand {
+fn memory_fill_request(tag: &str, numbers: std::ops::Range<usize>) -> KeyedCommand {
     let last = (FILLER_VALUE_BYTES - 1).to_string();
     let makes = numbers.map(|number| call_of(["SETRANGE", &filler_key(tag, number), &last, "x"]));
     (tag.to_owned(), call_of(["EXEC", "0"].map(Vec::from).into_iter().chain(makes)))

@@ -11,7 +11,7 @@ use crate::run_report::Failure;
 use crate::workload::LIST_PREFIX;
 use crate::world::ClientEvent;
 
-/// Long enough for every attempt of every pending request to hit the gateway's timeout in sequence.
+/// How long to wait for Redis replies: enough for all attempts of all pending requests to time out in sequence.
 const REPLY_TIMEOUT: Micros = Micros::from_secs(600);
 
 /// The length of the phase in which bank clients run under commit delays, and their mean pause in it.
@@ -40,8 +40,8 @@ impl Run<'_, '_> {
             client.handle(event, world, observed)
         } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id == number) {
             scripts.handle(event, world, observed)
-        } else if self.bank.has_client(number) {
-            self.bank.handle(number, event, world, observed)
+        } else if self.bank_workload.has_client(number) {
+            self.bank_workload.handle(number, event, world, observed)
         } else if self.fuzzers.has_client(number) {
             self.fuzzers.handle(number, event, world, observed)
         } else if self.pipeline_checker.has_client(number) {
@@ -93,8 +93,8 @@ impl Run<'_, '_> {
                 // transaction locks them.
                 let tags =
                     self.plan.workload.hot_hash_tags().filter(|_| self.limits.siege.is_none());
-                self.bank = Bank::new(next_client, tags, random, world);
-                self.fuzzers = Fuzzers::new(next_client, self.bank.key_prefixes(), random);
+                self.bank_workload = Bank::new(next_client, tags, random, world);
+                self.fuzzers = Fuzzers::new(next_client, self.bank_workload.key_prefixes(), random);
             }
         }
     }
@@ -109,9 +109,10 @@ impl Run<'_, '_> {
         })
     }
 
-    /// Runs the bank clients with commit delays as the only fault. Under random faults, too few reach a commit.
+    /// Runs the bank-transfer clients with delayed commits as the only fault, because under random faults too few
+    /// transactions get as far as committing.
     pub(super) fn run_commit_delay_phase(&mut self) -> Result<(), Failure> {
-        if !self.bank.is_initialized || self.world.env.commit_delays.ends_at == Time(0) {
+        if !self.bank_workload.is_initialized || self.world.env.commit_delays.ends_at == Time(0) {
             return Ok(());
         }
         let end = self.world.now() + COMMIT_DELAY_PHASE_LENGTH;
@@ -125,7 +126,7 @@ impl Run<'_, '_> {
 
     pub(super) fn audit_retrying_clients(&mut self) -> Result<(), Failure> {
         self.collection_clients.audit();
-        self.bank.start_audit(self.world.now());
+        self.bank_workload.start_audit(self.world.now());
         if let Some(scripts) = &mut self.script_client {
             scripts.start_audit(self.world.now());
         }
@@ -137,7 +138,7 @@ impl Run<'_, '_> {
         self.collection_clients
             .pending_command()
             .or_else(|| self.script_client.as_ref()?.pending_command())
-            .or_else(|| self.bank.pending_command())
+            .or_else(|| self.bank_workload.pending_command())
             .or_else(|| self.pipeline_checker.pending_pipeline())
             .or_else(|| self.fuzzers.pending_command())
     }
@@ -151,9 +152,9 @@ impl Run<'_, '_> {
         let pause_us = workload.map(|it| it.pause_us).or(self.bank_pause_us);
         let relay_pause_us = pause_us.map(|usual| self.pipeline_pause_us().unwrap_or(usual));
         self.pipeline_checker.poll(relay_pause_us, &mut self.world);
-        self.bank.poll(pause_us, &mut self.world);
+        self.bank_workload.poll(pause_us, &mut self.world);
         // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
-        self.fuzzers.poll(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);
+        self.fuzzers.poll(pause_us.filter(|_| self.tester.supports_rollback), &mut self.world);
         for client in self.redis_clients.values_mut() {
             client.poll(workload, &mut self.world, &self.observations);
             self.records.append(&mut client.records);

@@ -17,18 +17,20 @@ const STEADY_PAUSE_US: u64 = 25_000;
 const MIGRATION_PAUSE_US: u64 = 1_000;
 
 impl Run<'_, '_> {
-    /// Overrides the pipeline clients' pause. Evaluated at every event, since spreading may finish within one round.
+    /// Returns the pause between pipelines in runs that spread slots over more groups; shorter during migrations.
+    /// Evaluated at every event, since a migration may finish within one simulation round.
     pub(super) fn pipeline_pause_us(&self) -> Option<u64> {
         (self.limits.spreading && self.is_load_on).then(|| {
-            // Also use the short pause in the first epoch: the initial slot move would be over before a long pause ends.
-            let is_steady = self.world.env.map.epoch > FIRST_EPOCH
+            // Also use the short pause under the initial shard map, or clients would sleep through the first slot
+            // migration.
+            let is_steady = self.world.env.newest_map.epoch > FIRST_EPOCH
                 && self.world.invariants.migrating_groups().is_empty();
             if is_steady { STEADY_PAUSE_US } else { MIGRATION_PAUSE_US }
         })
     }
 
     pub(super) fn report_fake_load(&mut self) {
-        let (now, map) = (self.world.now(), self.world.env.map.clone());
+        let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
         if map.layout.is_automatic() && self.is_load_on && self.next_load_report_at <= now {
             self.next_load_report_at = now + REPORT_INTERVAL;
             self.world.send_reports(|it, _| MasterRequest::Report {
@@ -39,7 +41,7 @@ impl Run<'_, '_> {
     }
 }
 
-/// Returns a load in which random single-key commands saturate the core of the first slot owner.
+/// Returns a fake load report in which single-key commands saturate the core of the first group that owns slots.
 fn saturated_load(map: &ShardMap) -> NodeLoad {
     let mut cores = vec![CoreLoad::default(); REPORTED_CORES.into()];
     let home = ShardMap::home_core(map.owning_groups()[0], REPORTED_CORES);

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_placement::{NodeState, Overrides, ShardMap};
+use sunstar_placement::{NodeState, PolicyOverrides, ShardMap};
 use sunstar_reactor::MasterRequest;
 
 use super::{ELECTION_TIMEOUTS_MAX, Run};
@@ -24,8 +24,8 @@ const ZONE_COUNT: u64 = 3;
 
 impl Run<'_, '_> {
     pub(super) fn drive_supervision(&mut self) {
-        let (now, map) = (self.world.now(), self.world.env.map.clone());
-        let is_needed = self.is_load_on || !self.world.repairs.no_disk_is_lost();
+        let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
+        let is_needed = self.is_load_on || !self.world.disk_repairs.no_disk_is_lost();
         if !self.limits.supervised || !is_needed || now < self.next_state_report_at {
             return;
         }
@@ -57,11 +57,11 @@ impl Run<'_, '_> {
     }
 
     /// Waits until every group has the voters that the map lists, each with its current disk.
-    pub(super) fn check_voters(&mut self) -> Result<(), Failure> {
+    pub(super) fn await_expected_voters(&mut self) -> Result<(), Failure> {
         if !self.limits.supervised {
             return Ok(());
         }
-        let until = self.world.now() + self.election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let until = self.world.now() + self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
         self.run_while(until, |run| run.world.group_with_wrong_voters().is_some())?;
         let Some(group) = self.world.group_with_wrong_voters() else { return Ok(()) };
         let detail = format!("{group}\n{}", self.world.describe_replicas());
@@ -78,7 +78,11 @@ fn zoned_node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState 
     let peers = process.peering().nodes().keys().copied();
     NodeState {
         zone: zone_of(process.node),
-        flags: Overrides { replace_after_s: Some(1), balances: Some(true), ..Overrides::default() },
+        flags: PolicyOverrides {
+            replace_after_s: Some(1),
+            balances: Some(true),
+            ..PolicyOverrides::default()
+        },
         refused: peers.filter(|&node| rejected_disk(process, now, node).is_some()).collect(),
         ..reports::node_report(process, map, now)
     }

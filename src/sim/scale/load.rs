@@ -1,5 +1,5 @@
-//! The clients of a cost-measuring run: a native one whose history is checked, and Redis clients that make the gateways
-//! forward.
+//! The clients of a simulation that measures scaling costs: a native-protocol client whose history is checked, and
+//! Redis clients whose commands the gateways must forward.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -20,7 +20,7 @@ const NATIVE_ID: u64 = 1;
 /// The bytes kept in flight while all keys are being written.
 const FILL_BYTES_IN_FLIGHT: usize = 512 << 10;
 
-/// The counters that the native client increments and reads, and how many in each round.
+/// The number of counter keys that the native-protocol client uses, and its commands per simulation round.
 const COUNTER_COUNT: u64 = 1_024;
 const COMMANDS_PER_ROUND: usize = 4;
 
@@ -32,13 +32,13 @@ pub(super) struct LoadGenerator {
     /// The number of `records` already included in a phase's statistics.
     records_counted: usize,
     random: Rng,
-    keys: u64,
+    key_count: u64,
     value_bytes: usize,
-    /// The keys that `fill` has yet to write.
+    /// The keys that `start_writing_all_keys` has yet to write.
     unwritten_keys: Range<u64>,
     /// Whether the clients send new commands in each round.
     is_active: bool,
-    /// The bytes of values that each round overwrites.
+    /// The bytes of values that the clients overwrite per `ROUND_INTERVAL`.
     pub(super) bytes_per_round: u64,
     /// The replies so far to each pipeline in flight.
     pipelines: VecMap<ConnectionId, String>,
@@ -48,7 +48,7 @@ pub(super) struct LoadGenerator {
 }
 
 impl LoadGenerator {
-    pub(super) fn new(world: &World, seed: u64, keys: u64, value_bytes: usize) -> Self {
+    pub(super) fn new(world: &World, seed: u64, key_count: u64, value_bytes: usize) -> Self {
         let mut random = Rng::with_seed(seed);
         let (options, never) = (Options::default(), Time(u64::MAX / 2));
         Self {
@@ -56,7 +56,7 @@ impl LoadGenerator {
             records: Records::new(),
             records_counted: 0,
             random,
-            keys,
+            key_count,
             value_bytes,
             unwritten_keys: 0..0,
             is_active: false,
@@ -68,11 +68,11 @@ impl LoadGenerator {
     }
 
     /// Schedules one write of every key, spread over the next rounds.
-    pub(super) fn fill(&mut self) {
-        (self.unwritten_keys, self.is_active) = (0..self.keys, true);
+    pub(super) fn start_writing_all_keys(&mut self) {
+        (self.unwritten_keys, self.is_active) = (0..self.key_count, true);
     }
 
-    pub(super) fn is_filled(&self) -> bool {
+    pub(super) fn has_sent_all_keys(&self) -> bool {
         self.unwritten_keys.is_empty()
     }
 
@@ -90,13 +90,13 @@ impl LoadGenerator {
             self.put(number, world.now());
         }
         for _ in 0..self.bytes_per_round / self.value_bytes as u64 {
-            let number = self.random.u64(..self.keys);
+            let number = self.random.u64(..self.key_count);
             self.put(number, world.now());
         }
         for _ in 0..COMMANDS_PER_ROUND {
             let operation =
                 if self.random.bool() { Operation::Get } else { Operation::Increment { delta: 1 } };
-            let key = key_name(self.keys + self.random.u64(..COUNTER_COUNT));
+            let key = key_name(self.key_count + self.random.u64(..COUNTER_COUNT));
             self.client.submit(key, operation, world.now());
         }
         self.poll_native(world);
@@ -106,7 +106,7 @@ impl LoadGenerator {
     /// Ends the load with a read of every key.
     pub(super) fn read_all(&mut self, world: &mut World) {
         self.is_active = false;
-        for number in 0..self.keys + COUNTER_COUNT {
+        for number in 0..self.key_count + COUNTER_COUNT {
             self.client.submit(key_name(number), Operation::Get, world.now());
         }
         self.poll_native(world);
@@ -133,7 +133,7 @@ impl LoadGenerator {
     }
 
     /// Returns the number of failed commands since the last call, and the highest latency of a native command.
-    pub(super) fn take_counts(&mut self) -> (u64, Micros) {
+    pub(super) fn take_failures_and_latency(&mut self) -> (u64, Micros) {
         let new = &self.records[std::mem::replace(&mut self.records_counted, self.records.len())..];
         let failed = new.iter().filter(|it| !matches!(it.outcome, Outcome::Applied(_))).count();
         let slowest = new.iter().map(|it| it.completed.since(it.invoked)).max();

@@ -38,17 +38,17 @@ impl Large {
     /// Returns whether this is a hash with at least one expiring field.
     #[inline]
     pub(crate) const fn has_deadlines(&self) -> bool {
-        self.expiring_len() > 0
+        self.expiring_count() > 0
     }
 
     /// Returns the number of hash fields without an expiry. They sort before the expiring fields.
-    pub(super) const fn persistent_len(&self) -> usize {
-        self.len() - self.expiring_len()
+    pub(super) const fn non_expiring_count(&self) -> usize {
+        self.len() - self.expiring_count()
     }
 
     pub(crate) fn count_expired(&self, now_ms: u64) -> usize {
         if now_ms >= DEADLINE_MAX {
-            return self.expiring_len();
+            return self.expiring_count();
         }
         if self.secondary_index.len() == 0 {
             return self.scan_deadlines().filter(|row| row.0 <= now_ms).count();
@@ -58,14 +58,14 @@ impl Large {
 
     /// Returns the `rank`th earliest field deadline, if there is one.
     pub(crate) fn deadline_at(&self, rank: usize) -> Option<u64> {
-        (rank < self.expiring_len()).then(|| match self.secondary_index.len() {
+        (rank < self.expiring_count()).then(|| match self.secondary_index.len() {
             0 => self.nth_deadline_by_scan(rank).0,
             _ => self.secondary_index.at(rank).order >> 16,
         })
     }
 
     /// Returns the latest field deadline at or before `now_ms`, and the earliest one after it.
-    pub(crate) fn deadlines_around(&self, now_ms: u64) -> [Option<u64>; 2] {
+    pub(crate) fn last_and_next_expiry(&self, now_ms: u64) -> [Option<u64>; 2] {
         let due = self.count_expired(now_ms);
         [due.checked_sub(1).and_then(|rank| self.deadline_at(rank)), self.deadline_at(due)]
     }
@@ -93,7 +93,7 @@ impl Large {
 
     /// Iterates over the field deadlines, each with its field's position in the tree.
     fn scan_deadlines(&self) -> impl Iterator<Item = (u64, usize)> {
-        let ranks = self.persistent_len()..self.len();
+        let ranks = self.non_expiring_count()..self.len();
         self.items.items(ranks.clone()).map(|item| split_deadline(item).1).zip(ranks)
     }
 
@@ -102,7 +102,7 @@ impl Large {
     fn nth_deadline_by_scan(&self, rank: usize) -> (u64, usize) {
         let mut rows = [(0, 0); LINEAR_SCAN_MAX];
         rows.iter_mut().zip(self.scan_deadlines()).for_each(|(target, row)| *target = row);
-        *rows[..self.expiring_len()].select_nth_unstable(rank).1
+        *rows[..self.expiring_count()].select_nth_unstable(rank).1
     }
 }
 
@@ -117,8 +117,8 @@ impl<'a> FieldIter<'a> {
         }
     }
 
-    fn live_at(hash: &'a Large, due: usize, rank: usize) -> Item<'a> {
-        let timed = rank.checked_sub(hash.persistent_len());
+    fn unexpired_field_at(hash: &'a Large, due: usize, rank: usize) -> Item<'a> {
+        let timed = rank.checked_sub(hash.non_expiring_count());
         hash.items.at(timed.map_or(rank, |rank| hash.rank_by_deadline(due + rank)))
     }
 }
@@ -129,7 +129,9 @@ impl<'a> Iterator for FieldIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         Some(split_deadline(match self {
             Self::All(items) => items.next()?,
-            Self::Live { hash, expired, ranks } => Self::live_at(hash, *expired, ranks.next()?),
+            Self::Live { hash, expired, ranks } => {
+                Self::unexpired_field_at(hash, *expired, ranks.next()?)
+            }
         }))
     }
 }
@@ -139,7 +141,7 @@ impl DoubleEndedIterator for FieldIter<'_> {
         Some(split_deadline(match self {
             Self::All(items) => items.next_back()?,
             Self::Live { hash, expired, ranks } => {
-                Self::live_at(hash, *expired, ranks.next_back()?)
+                Self::unexpired_field_at(hash, *expired, ranks.next_back()?)
             }
         }))
     }

@@ -14,7 +14,7 @@ pub enum Kind {
     SortedSet = 2,
     /// A hash: field names with values.
     Hash = 3,
-    /// A stream: entries in ID order, after a [`Header`](super::Header).
+    /// A stream: entries in ID order, after a [`StreamHeader`](super::StreamHeader).
     Stream = 16,
 }
 

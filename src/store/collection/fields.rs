@@ -7,7 +7,7 @@ use super::deadline_order::{FieldIter, HashField};
 use super::deadlines::{self, DEADLINE_MAX, TTL_BIT};
 use super::element::{Element, Kind};
 use super::large::{Large, tree_key};
-use super::value::{Collection, Storage, charge_visit};
+use super::value::{Collection, Storage, charge_element_read};
 use crate::tree::Item;
 
 impl Collection<'_> {
@@ -50,7 +50,7 @@ impl Collection<'_> {
     /// All fields of a hash, each with its deadline or 0.
     pub(super) fn fields(&self) -> Option<impl Iterator<Item = (Element<'_>, u64)>> {
         let fields = FieldIter::new(self.as_expiring_hash()?, self.now_ms, 0..self.len());
-        Some(fields.map(|(field, deadline)| (charge_visit(field), deadline)))
+        Some(fields.map(|(field, deadline)| (charge_element_read(field), deadline)))
     }
 
     /// Sets a field that expires at `deadline`, or never if that is 0. Returns whether the field is new.
@@ -60,7 +60,7 @@ impl Collection<'_> {
         }
         let (is_new, base_key) = (self.field(name).is_none(), tree_key(Kind::Hash, name).0);
         self.is_changed = true;
-        let hash = self.make_large();
+        let hash = self.convert_to_large();
         if deadline == 0 {
             hash.remove((base_key | TTL_BIT, name));
             hash.put(Item { order: base_key, name, value });
@@ -109,14 +109,14 @@ impl Collection<'_> {
         let Some(HashField { deadline, .. }) = self.field(name) else { return false };
         let order = tree_key(Kind::Hash, name).0 | if deadline == 0 { 0 } else { TTL_BIT };
         self.is_changed = true;
-        self.make_large().remove((order, name))
+        self.convert_to_large().remove((order, name))
     }
 
     /// Removes up to `count_max` expired fields, and returns how many it removed.
     pub(crate) fn remove_expired(&mut self, count_max: usize) -> usize {
         let count = self.expired_count().min(count_max);
         self.is_changed |= count > 0;
-        let hash = self.make_large();
+        let hash = self.convert_to_large();
         (0..count).for_each(|_| hash.remove_at(hash.rank_by_deadline(0)));
         count
     }
@@ -128,7 +128,7 @@ impl Collection<'_> {
         cursor: u64,
         mut visit: impl FnMut(Option<Element<'s>>) -> bool,
     ) -> u64 {
-        let (persistent, cursor) = (hash.persistent_len(), cursor.min(TTL_BIT));
+        let (persistent, cursor) = (hash.non_expiring_count(), cursor.min(TTL_BIT));
         let from = |order| hash.items.rank((order, &[]));
         let [mut one, mut other] = [from(cursor)..persistent, from(cursor + TTL_BIT)..hash.len()]
             .map(|ranks| hash.items.items(ranks).peekable());
@@ -144,7 +144,7 @@ impl Collection<'_> {
             if last.is_some_and(|last| last != position) {
                 return position;
             }
-            last = visit(self.is_unexpired(deadline).then_some(charge_visit(field)))
+            last = visit(self.is_unexpired(deadline).then_some(charge_element_read(field)))
                 .then_some(position);
         }
     }

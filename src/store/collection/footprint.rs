@@ -6,7 +6,7 @@
 use super::deadlines::LINEAR_SCAN_MAX;
 use super::element::Kind;
 use super::large::Large;
-use crate::allocation::{ESTIMATE_STEP_MAX, MemoryCost};
+use crate::allocation::{MemoryCost, ONE_BYTE_GROWTH_MAX};
 use crate::tree::PartialItem;
 
 /// The fixed overhead of a large collection, excluding its trees.
@@ -49,10 +49,10 @@ impl Large {
     pub(crate) fn memory_bytes(&self) -> u64 {
         let (size, len) = (self.size() as u64, self.len() as u64);
         // Headers, branches and the allocator's rounding add a sixth to the bytes of items, but little to a very large one.
-        let spare = (size / 6).min(len * ESTIMATE_STEP_MAX);
+        let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
         // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
         let filled =
-            |item_bytes| spare.max((size / 12).min(len * ESTIMATE_STEP_MAX) + len * item_bytes);
+            |item_bytes| spare.max((size / 12).min(len * ONE_BYTE_GROWTH_MAX) + len * item_bytes);
         let trees = match self.kind {
             Kind::List => tree_memory(size + filled(LIST_ITEM_BYTES)),
             Kind::Stream => tree_memory(size + filled(ENTRY_ITEM_BYTES)),
@@ -62,7 +62,7 @@ impl Large {
                     + tree_memory(size + spare + len * SCORED_ITEM_BYTES)
             }
         };
-        let timed = self.expiring_len();
+        let timed = self.expiring_count();
         let is_indexed = timed > LINEAR_SCAN_MAX;
         let rows = if is_indexed { tree_memory(timed as u64 * DEADLINE_ROW_BYTES) } else { 0 };
         COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
@@ -78,9 +78,9 @@ impl Large {
             (len.div_ceil(21), size / 1_400)
         };
         let leaves = by_items.max(len.min(by_bytes));
-        let spare = (size / 6).min(len * ESTIMATE_STEP_MAX);
+        let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
         let tree = size + spare + len * LEGACY_ITEM_BYTES + leaves * LEGACY_LEAF_BYTES;
-        let timed = self.expiring_len();
+        let timed = self.expiring_count();
         let rows = LEGACY_LEAF_BYTES + timed as u64 * LEGACY_DEADLINE_ROW_BYTES;
         let rows = if timed > LINEAR_SCAN_MAX { rows } else { 0 };
         LEGACY_COLLECTION_BYTES + rows + self.tree_count() * tree + self.partial_item_bytes()
@@ -130,8 +130,8 @@ mod tests {
     }
 
     /// Returns the allocated bytes as a percentage of the memory estimate.
-    fn allocated_percent(all: &mut Collection<'_>) -> u64 {
-        let large = all.make_large();
+    fn percent_of_estimate(all: &mut Collection<'_>) -> u64 {
+        let large = all.convert_to_large();
         let trees = large.items.allocated_bytes() + large.secondary_index.allocated_bytes();
         100 * (COLLECTION_OVERHEAD + trees) / large.memory_bytes()
     }
@@ -145,11 +145,11 @@ mod tests {
         for kind in KINDS {
             for (len, size) in [(5_000, 0), (5_000, 12), (2_000, 100), (300, 700), (99, 5_000)] {
                 let mut all = build_collection(kind, (len, size), |len| len);
-                let full = allocated_percent(&mut all);
+                let full = percent_of_estimate(&mut all);
                 for rank in (len / 4..len).rev().map(|last| rng.usize(..=last)) {
                     all.remove_range(rank..rank + 1);
                 }
-                let thinned = allocated_percent(&mut all);
+                let thinned = percent_of_estimate(&mut all);
                 println!("{kind:?} of {size}: {full} {thinned}");
                 assert!((75..=120).contains(&full), "{kind:?} of {size}: {full}");
                 assert!((75..=140).contains(&thinned), "{kind:?} of {size}: {thinned}");
@@ -165,7 +165,7 @@ mod tests {
         for (rank, bytes_max) in ranks {
             let mut list = build_collection(Kind::List, (10_000, 8), rank);
             let (counted, allocated) =
-                (list.memory_cost().actual, list.make_large().items.allocated_bytes());
+                (list.memory_cost().actual, list.convert_to_large().items.allocated_bytes());
             assert!(counted.max(allocated) <= bytes_max * 10_000, "{counted}, {allocated}");
         }
     }
@@ -174,7 +174,7 @@ mod tests {
     fn no_removal_raises_the_memory_estimate() {
         for (kind, size) in KINDS.into_iter().zip([60, 3, 9, 0, 3_000]) {
             let mut all = build_collection(kind, (600, size), |len| len);
-            all.make_large();
+            all.convert_to_large();
             while !all.is_empty() {
                 let before = all.memory_cost().actual;
                 all.remove_range(0..1);
@@ -187,7 +187,7 @@ mod tests {
     fn the_legacy_estimate_matches_cluster_version_5() {
         let legacy = |shape| {
             KINDS.map(|kind| {
-                build_collection(kind, shape, |len| len).make_large().legacy_memory_bytes()
+                build_collection(kind, shape, |len| len).convert_to_large().legacy_memory_bytes()
             })
         };
         let expected = [

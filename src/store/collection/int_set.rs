@@ -17,7 +17,7 @@ pub(super) fn is_compressed(bytes: &[u8]) -> bool {
 
 /// Compresses a packed set, which must contain only integers, to one nibble per character.
 pub(super) fn compress(set: &[u8]) -> Vec<u8> {
-    sunstar_meter::charge_newer_cost(set.len() as u64 / 4);
+    sunstar_meter::charge_if_version_counts(set.len() as u64 / 4);
     let mut halves = [set, &[END_NIBBLE, END_NIBBLE]].concat();
     let mut at = HEADER_BYTES;
     for member in packed::elements(Kind::Set, set) {
@@ -30,7 +30,7 @@ pub(super) fn compress(set: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn decompress(bytes: &[u8]) -> Vec<u8> {
-    sunstar_meter::charge_newer_cost(bytes.len() as u64 / 2);
+    sunstar_meter::charge_if_version_counts(bytes.len() as u64 / 2);
     let mut set = vec![0; 2 * bytes.len()];
     (set[0], set[1]) = (bytes[0], bytes[1] & !COMPRESSED_FLAG);
     // The output offset at which the current member's length prefix is written.

@@ -24,7 +24,7 @@ use super::undo_log::UndoStep;
 use super::{deadlines, score, undo_log};
 use crate::encoding::content_hash;
 use crate::tree::{
-    Item, Key, LazyFree, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_of_name,
+    Item, Key, LazyFreeHandle, Leaf, NewItem, PartialItem, Tree, TreeSearch, hash_of_name,
 };
 
 const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
@@ -35,7 +35,7 @@ pub(super) const LOOKUP_CPU_COST: u64 = 50;
 /// The metered cost, in instructions, of adding or removing an item in one tree.
 const CHANGE_CPU_COST: u64 = 120;
 
-/// The metered base costs of hashing an item, and of copying the paths to both ends of a removed range.
+/// The base CPU costs charged for hashing an item, and for copying the tree nodes at both ends of a removed range.
 const HASH_CPU_COST: u64 = 4;
 const BULK_REMOVE_CPU_COST: u64 = 1_000;
 
@@ -60,7 +60,7 @@ pub(crate) struct Large {
     totals: ElementTotals,
     /// The chunks received so far of an element above 1 MiB that is being transferred.
     pub(super) partial_item: Option<Box<PartialItem>>,
-    lazy_free: LazyFree,
+    lazy_free: LazyFreeHandle,
     undo_log: ActiveUndoLog,
 }
 
@@ -114,7 +114,7 @@ impl Large {
     }
 
     #[inline]
-    pub(super) const fn expiring_len(&self) -> usize {
+    pub(super) const fn expiring_count(&self) -> usize {
         self.totals.expiring_fields
     }
 
@@ -153,7 +153,7 @@ impl Large {
         self.undo_log.0.take()
     }
 
-    /// Reverts the changes in the most recent undo log. Items that an earlier log has [saved](undo_log::SavedItems) are
+    /// Reverts the changes in the most recent undo log. Items that an earlier log has [saved](undo_log::SavedItemKeys) are
     /// restored only when that log is undone too.
     pub(crate) fn undo(&mut self, log: UndoLog) {
         for step in log.into_steps() {
@@ -165,7 +165,7 @@ impl Large {
                 }
                 // Nothing needs restoring, but charge the CPU cost anyway, because old log entries must replay at the
                 // same cost.
-                UndoStep::OverwrittenAgain { size } => self.charge_change_cost(size),
+                UndoStep::OverwrittenAgain { item_size } => self.charge_change_cost(item_size),
                 UndoStep::Rebuilt(old) => *self = *old,
             }
         }
@@ -180,7 +180,7 @@ impl Large {
         meter::charge_bytes(work, 2 * size);
     }
 
-    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFree) {
+    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
         self.lazy_free = lazy_free;
     }
 
@@ -227,7 +227,7 @@ impl Large {
             if let Some(log) = &mut undo_log.0 {
                 log.record_overwrite(old, item);
             }
-            account_removal(*kind, old, totals, secondary_index);
+            update_after_removal(*kind, old, totals, secondary_index);
         });
         if let Some(log) = undo_log.0.as_mut().filter(|_| items.len() > before) {
             log.record_insert(item);
@@ -253,7 +253,7 @@ impl Large {
         meter::charge_bytes(LOOKUP_CPU_COST, key.1.len());
         let exists = self.items.get(key).is_some();
         if exists {
-            self.remove_and_account(|items, removed| items.remove_key(key, removed));
+            self.remove_and_update_totals(|items, removed| items.remove_key(key, removed));
         }
         exists
     }
@@ -310,7 +310,8 @@ impl Large {
         }
     }
 
-    /// Removes a range of existing ranks. Charges and logs the elements as single removals, last one first.
+    /// Removes the elements in `ranks`, which must exist. The CPU charge and the undo log are the same as for removing
+    /// them one by one, last first.
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
         // Bulk removal does not merge sparse leaves, so it suits only the front of a stream, after the header.
         let is_cut = self.kind == Kind::Stream
@@ -325,7 +326,7 @@ impl Large {
             if let Some(log) = &mut self.undo_log.0 {
                 log.record_removal(item);
             }
-            account_removal(self.kind, item, &mut self.totals, &mut self.secondary_index);
+            update_after_removal(self.kind, item, &mut self.totals, &mut self.secondary_index);
             self.charge_change_cost(item.size());
         }
         self.items.remove_range(ranks);
@@ -339,18 +340,21 @@ impl Large {
     }
 
     fn remove_item(&mut self, rank: usize) {
-        self.remove_and_account(|items, removed| items.remove(rank, removed));
+        self.remove_and_update_totals(|items, removed| items.remove(rank, removed));
     }
 
     /// Runs `remove`, and updates the totals, the index and the undo log for the item that it reports.
-    fn remove_and_account(&mut self, remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>))) {
+    fn remove_and_update_totals(
+        &mut self,
+        remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>)),
+    ) {
         let (before, Self { kind, items, secondary_index, totals, undo_log, .. }) =
             (self.size(), &mut *self);
         remove(items, &mut |old| {
             if let Some(log) = &mut undo_log.0 {
                 log.record_removal(old);
             }
-            account_removal(*kind, old, totals, secondary_index);
+            update_after_removal(*kind, old, totals, secondary_index);
         });
         self.charge_change_cost(before - self.size());
     }
@@ -439,7 +443,7 @@ impl Drop for Large {
     }
 }
 
-fn account_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, index: &mut Tree) {
+fn update_after_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, index: &mut Tree) {
     totals.hash = totals.hash.wrapping_sub(item_hash(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {

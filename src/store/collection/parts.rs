@@ -17,28 +17,28 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StringPart};
 use crate::tree::{Chunk, Item, ItemHeader, Leaf, PartialItem};
 
-const PUT_ITEM: u8 = 1;
-const REMOVE_ITEM: u8 = 2;
-const PUT_CHUNK: u8 = 3;
-const REMOVE_CHUNK: u8 = 4;
-const PUT_EXPIRING: u8 = 5;
-const REMOVE_EXPIRING: u8 = 6;
-const PUT_PACKED: u8 = 7;
-const REMOVE_PACKED: u8 = 8;
+const PUT_ITEM_TAG: u8 = 1;
+const REMOVE_ITEM_TAG: u8 = 2;
+const PUT_CHUNK_TAG: u8 = 3;
+const REMOVE_CHUNK_TAG: u8 = 4;
+const PUT_TTL_FIELD_TAG: u8 = 5;
+const REMOVE_TTL_FIELD_TAG: u8 = 6;
+const PUT_PACKED_TAG: u8 = 7;
+const REMOVE_PACKED_TAG: u8 = 8;
 
-/// The limits of one encoded part of a collection: its size, and the number of leaf pairs compared for it.
+/// Limits for one segment of a serialized collection: its size, and the pairs of old and new tree leaves compared.
 const PART_TARGET_BYTES: usize = 512 << 10;
 const LEAVES_PER_PART_MAX: usize = 4_096;
 
-/// The maximum size of an encoded part, whose last element may have the largest unchunked field and value.
+/// The maximum size of one segment of a serialized value: the target size plus the largest unchunked element.
 pub(crate) const PART_BYTES_MAX: usize = PART_TARGET_BYTES + 2 * VALUE_MAX + 16;
 
 /// The encoding of the value in a snapshot or slot transfer record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ValueFormat {
     /// A whole short string.
     String,
-    /// A whole small collection.
+    /// A small collection, encoded whole instead of in several parts.
     Packed(Kind),
     /// The first segment of a large collection's encoding, which is applied to an empty collection.
     FirstPart(Kind),
@@ -50,34 +50,34 @@ pub enum Format {
     NextStringPart,
 }
 
-/// The ranks that a diff has reached in a value's old and new versions. For a string, `new_rank` counts blocks.
+/// The positions reached in comparing the old and new versions of a value. For a string, `new_rank` counts blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiffCursor {
     old_rank: usize,
     new_rank: usize,
-    /// The element above 1 MiB whose chunks must be written before the diff continues, and its next chunk's number.
+    /// The source and next chunk number of a partly encoded element above 1 MiB, which must be finished first.
     pending_chunks: Option<(ChunkSource, usize)>,
 }
 
-/// Identifies the element above 1 MiB that a diff is currently writing in chunks.
+/// Where the element above 1 MiB that is being serialized in chunks comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkSource {
-    /// The chunks belong to the item being added: the last one that the diff compared in the new collection.
+    /// The chunks are those of a large element being added: the one last compared in the collection's new version.
     NewVersion,
-    /// The chunks belong to the item being removed: the last one that the diff compared in the old collection.
+    /// The chunks are those of a large element being removed: the one last compared in the collection's old version.
     OldVersion,
-    /// The new version's partially received item, which is written last.
+    /// The chunks are those of a large element that the new version has only partly received. It is encoded last.
     PartialItem,
 }
 
 #[derive(Clone, Copy)]
-enum Change<'a> {
+enum ItemChange<'a> {
     Put(Item<'a>),
     Remove(Item<'a>),
     Chunk(Chunk<'a>),
 }
 
-impl Format {
+impl ValueFormat {
     /// The mask of the flag bits that identify the value format in a snapshot or transfer record.
     pub(crate) const FLAGS_MASK: u8 = 0b111_1100;
 
@@ -103,7 +103,7 @@ impl Format {
         match self {
             Self::String | Self::Packed(_) => false,
             Self::FirstPart(kind) | Self::NextPart(kind) => {
-                decode_changes(kind, value).any(|change| matches!(change, Change::Chunk(_)))
+                decode_changes(kind, value).any(|change| matches!(change, ItemChange::Chunk(_)))
             }
             Self::FirstStringPart | Self::NextStringPart => true,
         }
@@ -115,7 +115,7 @@ impl Format {
         match kind {
             Kind::Hash => has_deadlines(value),
             Kind::Stream => decode_changes(kind, value).any(
-                |it| matches!(it, Change::Put(item) if stream::needs_consumer_groups(item.into())),
+                |it| matches!(it, ItemChange::Put(item) if stream::needs_consumer_groups(item.into())),
             ),
             _ => false,
         }
@@ -125,9 +125,9 @@ impl Format {
     pub(crate) fn needs_version_6(self, value: &[u8]) -> bool {
         matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
             && decode_changes(Kind::Stream, value).any(|change| match change {
-                Change::Put(item) => stream::needs_version_6(item.into()),
-                Change::Remove(item) => stream::is_packed(item.name),
-                Change::Chunk(chunk) => chunk.header.name_value_lens[0] < size_of::<StreamId>(),
+                ItemChange::Put(item) => stream::needs_version_6(item.into()),
+                ItemChange::Remove(item) => stream::is_packed(item.name),
+                ItemChange::Chunk(chunk) => chunk.header.name_value_lens[0] < size_of::<StreamId>(),
             })
     }
 
@@ -152,7 +152,7 @@ impl Format {
         Some(format)
     }
 
-    /// Returns the value's contribution to its key's hash, assuming that it replaces no element. `key` hashes the name.
+    /// Returns what `value` adds to the content hash if it replaces no element. `key` is the hash of the key's name.
     #[inline]
     pub(crate) fn hash(self, key: u64, value: &[u8]) -> u64 {
         match self {
@@ -166,14 +166,14 @@ impl Format {
         }
     }
 
-    /// Returns whether applying the value removes nothing and leaves the key non-empty.
-    pub fn only_adds(self, value: &[u8]) -> bool {
+    /// Returns whether loading the serialized `value` removes no element and leaves the key non-empty.
+    pub fn only_adds_elements(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
         !value.is_empty()
             && decode_changes(kind, value).all(|change| match change {
-                Change::Put(_) => true,
-                Change::Remove(_) => false,
-                Change::Chunk(chunk) => chunk.header.is_put,
+                ItemChange::Put(_) => true,
+                ItemChange::Remove(_) => false,
+                ItemChange::Chunk(chunk) => chunk.header.is_put,
             })
     }
 }
@@ -185,35 +185,35 @@ pub(crate) fn keyed_hash(key: u64, kind: Kind, sum: u64) -> u64 {
     content_hash::of_words(key, &[kind as u64]).wrapping_add(sum.wrapping_mul(key | 1))
 }
 
-/// Returns the hash of a long string under a key. It is linear in `hash`, so the hashes of parts add up.
+/// Combines a long string's `hash` with its key's hash. Linear in `hash`, so the hashes of segments can be summed.
 pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
-    let format = Format::FirstStringPart.flags().into();
+    let format = ValueFormat::FirstStringPart.flags().into();
     content_hash::of_words(key, &[format]).wrapping_add(hash.wrapping_mul(key | 1))
 }
 
-/// Encodes the next part of a long string's diff from `earlier`. Also returns where to continue, if anywhere.
+/// Encodes the next batch of a long string's changes since `earlier`. Also returns where to resume, if unfinished.
 pub(crate) fn encode_string_part(
     string: &LongString,
     earlier: Option<&LongString>,
     at: DiffCursor,
     about_bytes: usize,
-) -> (Format, Vec<u8>, Option<DiffCursor>) {
+) -> (ValueFormat, Vec<u8>, Option<DiffCursor>) {
     // Resend a string that has shrunk from scratch, so that the receiver frees the old blocks incrementally.
     let earlier = earlier.filter(|it| it.len() <= string.len());
     let is_first = earlier.is_none() && at == DiffCursor::default();
     let (part, next) = string.encode_part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
-    let format = if is_first { Format::FirstStringPart } else { Format::NextStringPart };
+    let format = if is_first { ValueFormat::FirstStringPart } else { ValueFormat::NextStringPart };
     (format, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
 }
 
 impl Large {
-    /// Applies an encoded part that [`Format::validate`] has accepted.
+    /// Applies one serialized batch of element changes, which [`ValueFormat::validate`] must have accepted.
     pub(crate) fn apply_part(&mut self, part: &[u8]) {
         for change in decode_changes(self.kind, part) {
             match change {
-                Change::Put(item) => self.put(item),
-                Change::Remove(item) => _ = self.remove(item.key()),
-                Change::Chunk(chunk) => self.apply_chunk(chunk),
+                ItemChange::Put(item) => self.put(item),
+                ItemChange::Remove(item) => _ = self.remove(item.key()),
+                ItemChange::Chunk(chunk) => self.apply_chunk(chunk),
             }
         }
     }
@@ -232,19 +232,23 @@ impl Large {
         }
     }
 
-    /// Encodes the next part of the diff from `earlier`, or from empty. Also returns where to continue, if anywhere.
+    /// Encodes the next batch of changes since the version `earlier` (`None`: an empty collection). Also returns the
+    /// position to resume from, unless this batch is the last.
     pub(crate) fn encode_part(
         &self,
         earlier: Option<&Self>,
         mut at: DiffCursor,
         about_bytes: usize,
-    ) -> (Format, Vec<u8>, Option<DiffCursor>) {
+    ) -> (ValueFormat, Vec<u8>, Option<DiffCursor>) {
         // Sending the collection from scratch is shorter than removing most of its elements.
         let earlier = earlier.filter(|it| it.kind == self.kind && it.len() / 2 <= self.len());
         let earlier = earlier.filter(|it| it.partial_item.is_none() && self.partial_item.is_none());
         let is_first = earlier.is_none() && at == DiffCursor::default();
-        let format =
-            if is_first { Format::FirstPart(self.kind) } else { Format::NextPart(self.kind) };
+        let format = if is_first {
+            ValueFormat::FirstPart(self.kind)
+        } else {
+            ValueFormat::NextPart(self.kind)
+        };
         let nothing = Self::new(self.kind);
         let earlier = earlier.unwrap_or(&nothing);
         let end =
@@ -276,7 +280,7 @@ impl Large {
         (format, part, (at != end).then_some(at))
     }
 
-    /// Writes chunks, starting at `first`, until the part has `size` bytes. Returns the next chunk's number, if any.
+    /// Appends a large element's chunks from `first` on, until `part` has `size` bytes. Returns the next chunk, if any.
     fn write_chunks(
         &self,
         earlier: &Self,
@@ -297,13 +301,14 @@ impl Large {
             if part.len() >= size {
                 return Some(chunk.number);
             }
-            part.push(if chunk.header.is_put { PUT_CHUNK } else { REMOVE_CHUNK });
+            part.push(if chunk.header.is_put { PUT_CHUNK_TAG } else { REMOVE_CHUNK_TAG });
             chunk.write(part);
         }
         None
     }
 
-    /// Encodes differences until the end of a leaf, an element that needs chunking, or an output of `size` bytes.
+    /// Appends the changes since `earlier` to `part`. Stops at the end of a tree leaf, at an element that must be split
+    /// into chunks, or when `part` has `size` bytes.
     fn compare_leaves(&self, earlier: &Self, at: &mut DiffCursor, size: usize, part: &mut Vec<u8>) {
         let mut old_items = earlier.items.rest_of_leaf(at.old_rank).peekable();
         let mut new_items = self.items.rest_of_leaf(at.new_rank).peekable();
@@ -323,12 +328,12 @@ impl Large {
                 (_, Some(item)) if item.needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::NewVersion, 0));
                 }
-                (_, Some(item)) => push_change(self.kind, PUT_ITEM, item, part),
+                (_, Some(item)) => push_change(self.kind, PUT_ITEM_TAG, item, part),
                 (Some(item), None) if without_value(item).needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::OldVersion, 0));
                 }
                 (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
-                    push_change(self.kind, REMOVE_ITEM, without_value(item), part);
+                    push_change(self.kind, REMOVE_ITEM_TAG, without_value(item), part);
                 }
                 _ => {}
             }
@@ -358,7 +363,7 @@ impl PartReader {
         Self { kind, partial_item: None }
     }
 
-    /// Decodes `part` and passes the completed items to `visit` in batches.
+    /// Decodes one segment of a serialized collection, and passes its complete elements to `visit` in batches.
     pub(super) fn read<E>(
         &mut self,
         part: &[u8],
@@ -367,12 +372,12 @@ impl PartReader {
         let mut batch = Vec::new();
         for change in decode_changes(self.kind, part) {
             let whole = match change {
-                Change::Put(item) => {
+                ItemChange::Put(item) => {
                     batch.push(item);
                     None
                 }
-                Change::Remove(_) => None,
-                Change::Chunk(chunk) => assemble_item(&mut self.partial_item, chunk),
+                ItemChange::Remove(_) => None,
+                ItemChange::Chunk(chunk) => assemble_item(&mut self.partial_item, chunk),
             };
             let Some((ItemHeader { is_put: true, sort_key: order, name_value_lens }, bytes, _)) =
                 whole
@@ -393,13 +398,13 @@ impl PartReader {
 /// Returns whether an encoded part of a hash has a field with a deadline, without hashing the names.
 fn has_deadlines(mut part: &[u8]) -> bool {
     while let [change, rest @ ..] = part {
-        if matches!(*change, PUT_ITEM | REMOVE_ITEM) {
+        if matches!(*change, PUT_ITEM_TAG | REMOVE_ITEM_TAG) {
             let mut iter = PackedIter { kind: Kind::Hash, rest };
             part = if iter.next().is_some() { iter.rest } else { &[] };
             continue;
         }
         match take_change(Kind::Hash, &mut part) {
-            Some(Change::Chunk(chunk)) if !has_deadline(Kind::Hash, chunk.header.sort_key) => {}
+            Some(ItemChange::Chunk(chunk)) if !has_deadline(Kind::Hash, chunk.header.sort_key) => {}
             change => return change.is_some(),
         }
     }
@@ -408,8 +413,8 @@ fn has_deadlines(mut part: &[u8]) -> bool {
 
 fn sum_of_hashes(kind: Kind, part: &[u8]) -> u64 {
     let hashes = decode_changes(kind, part).map(|change| match change {
-        Change::Put(item) | Change::Remove(item) => item_hash(item),
-        Change::Chunk(chunk) => chunk.hash(),
+        ItemChange::Put(item) | ItemChange::Remove(item) => item_hash(item),
+        ItemChange::Chunk(chunk) => chunk.hash(),
     });
     hashes.fold(0, u64::wrapping_add)
 }
@@ -422,11 +427,11 @@ const fn without_value(item: Item<'_>) -> Item<'_> {
 fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     let is_packed = kind == Kind::Stream && stream::is_packed(item.name);
     out.push(match change {
-        PUT_ITEM if is_packed => PUT_PACKED,
-        _ if is_packed => REMOVE_PACKED,
+        PUT_ITEM_TAG if is_packed => PUT_PACKED_TAG,
+        _ if is_packed => REMOVE_PACKED_TAG,
         _ if !has_deadline(kind, item.order) => change,
-        PUT_ITEM => PUT_EXPIRING,
-        _ => REMOVE_EXPIRING,
+        PUT_ITEM_TAG => PUT_TTL_FIELD_TAG,
+        _ => REMOVE_TTL_FIELD_TAG,
     });
     if kind == Kind::List || is_packed {
         out.extend_from_slice(&item.order.to_le_bytes());
@@ -434,25 +439,25 @@ fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     packed::push_element(kind, item.into(), out);
 }
 
-fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = Change<'_>> {
+fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = ItemChange<'_>> {
     std::iter::from_fn(move || take_change(kind, &mut part))
 }
 
-fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
+fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<ItemChange<'a>> {
     let (&change, rest) = part.split_first()?;
     let mut reader = Reader(rest);
-    if matches!(change, PUT_CHUNK | REMOVE_CHUNK) {
+    if matches!(change, PUT_CHUNK_TAG | REMOVE_CHUNK_TAG) {
         let trailing = if kind == Kind::Hash { deadlines::DEADLINE_BYTES } else { 0 };
-        let chunk = Chunk::read(change == PUT_CHUNK, trailing, &mut reader)?;
+        let chunk = Chunk::read(change == PUT_CHUNK_TAG, trailing, &mut reader)?;
         *part = reader.0;
-        return Some(Change::Chunk(chunk));
+        return Some(ItemChange::Chunk(chunk));
     }
-    let is_packed = matches!(change, PUT_PACKED | REMOVE_PACKED);
+    let is_packed = matches!(change, PUT_PACKED_TAG | REMOVE_PACKED_TAG);
     let (change, label) = match (change, kind) {
-        (PUT_PACKED, Kind::Stream) => (PUT_ITEM, reader.u64().ok()?),
-        (REMOVE_PACKED, Kind::Stream) => (REMOVE_ITEM, reader.u64().ok()?),
-        (PUT_EXPIRING, Kind::Hash) => (PUT_ITEM, TTL_BIT),
-        (REMOVE_EXPIRING, Kind::Hash) => (REMOVE_ITEM, TTL_BIT),
+        (PUT_PACKED_TAG, Kind::Stream) => (PUT_ITEM_TAG, reader.u64().ok()?),
+        (REMOVE_PACKED_TAG, Kind::Stream) => (REMOVE_ITEM_TAG, reader.u64().ok()?),
+        (PUT_TTL_FIELD_TAG, Kind::Hash) => (PUT_ITEM_TAG, TTL_BIT),
+        (REMOVE_TTL_FIELD_TAG, Kind::Hash) => (REMOVE_ITEM_TAG, TTL_BIT),
         (_, Kind::List) => (change, reader.u64().ok()?),
         _ => (change, 0),
     };
@@ -461,9 +466,11 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     *part = iter.rest;
     match change {
         _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
-        PUT_ITEM if is_valid_item(kind, item) => Some(Change::Put(item)),
-        REMOVE_ITEM if matches!(kind, Kind::Stream | Kind::Hash) || is_valid_item(kind, item) => {
-            Some(Change::Remove(item))
+        PUT_ITEM_TAG if is_valid_item(kind, item) => Some(ItemChange::Put(item)),
+        REMOVE_ITEM_TAG
+            if matches!(kind, Kind::Stream | Kind::Hash) || is_valid_item(kind, item) =>
+        {
+            Some(ItemChange::Remove(item))
         }
         _ => None,
     }

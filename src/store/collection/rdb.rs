@@ -72,7 +72,7 @@ impl Collection<'_> {
             Type::Hash => Kind::Hash,
             Type::Stream => Kind::Stream,
         });
-        for ([name, value], deadline) in source.elements().zip(source.deadlines()) {
+        for ([name, value], deadline) in source.elements().zip(source.field_expiries()) {
             match own.kind {
                 Kind::List => own.insert(own.len(), value),
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),

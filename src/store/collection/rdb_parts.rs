@@ -32,7 +32,7 @@ pub(crate) fn write_parts(
     }
     let mut summary = CollectionSummary::new(kind.to_rdb());
     read_items(kind, parts, &mut |items| {
-        summary.add(rdb_elements(kind, items, ahead_ms));
+        summary.add_elements(rdb_elements(kind, items, ahead_ms));
         Ok(())
     })?;
     let state = StreamState::default();
@@ -40,11 +40,13 @@ pub(crate) fn write_parts(
     read_items(kind, parts, &mut |items| {
         let mut batch = rdb_elements(kind, items, ahead_ms);
         if kind != Kind::SortedSet {
-            return open.add(batch);
+            return open.write_elements(batch);
         }
         batch.try_for_each(|member| {
             let score = Element { name: member.name, value: member.value }.score();
-            open.add([rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter())
+            open.write_elements(
+                [rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter(),
+            )
         })
     })?;
     open.end(&state).map(|()| false)
@@ -60,19 +62,19 @@ fn write_stream(
     let mut rest = Collection::new(Kind::Stream);
     read_items(Kind::Stream, parts, &mut |items| {
         let others = items.iter().filter(|it| !stream::is_entry(it.name));
-        others.for_each(|&it| rest.make_large().put(it));
+        others.for_each(|&it| rest.convert_to_large().put(it));
         Ok(())
     })?;
     let (mut summary, mut is_disputed) = (CollectionSummary::new(rdb::Type::Stream), false);
     read_entries(&rest, parts, &mut |batch| {
-        summary.add(batch.iter().copied());
+        summary.add_elements(batch.iter().copied());
         is_disputed |= batch.iter().any(rdb::Element::has_versioned_encoding);
         Ok(())
     })?;
     summary.set_last_id(rest.header().last_id);
     let state = rest.stream_state();
     let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
-    read_entries(&rest, parts, &mut |batch| open.add(batch.iter().copied()))?;
+    read_entries(&rest, parts, &mut |batch| open.write_elements(batch.iter().copied()))?;
     open.end(&state).map(|()| is_disputed)
 }
 
@@ -111,6 +113,6 @@ fn rdb_elements<'a>(
     items.iter().map(move |&item| {
         let (Element { name, value }, deadline) =
             if kind == Kind::Hash { deadlines::split_deadline(item) } else { (item.into(), 0) };
-        rdb::Element { name, value, deadline: rdb::shifted_deadline(deadline, ahead_ms) }
+        rdb::Element { name, value, deadline: rdb::shifted_expiry(deadline, ahead_ms) }
     })
 }

@@ -3,15 +3,15 @@
 use super::large::Large;
 use crate::tree::Item;
 
-/// The number of collection bytes per sampled item, up to `SAMPLES_MAX` samples.
+/// The estimate of unshared memory samples one item per this many bytes, up to `SAMPLED_ITEMS_MAX` items.
 const SAMPLE_BYTES: u64 = 16 << 10;
-const SAMPLES_MAX: u64 = 64;
+const SAMPLED_ITEMS_MAX: u64 = 64;
 
 impl Large {
     /// Estimates, by sampling, the memory of the leaves that the clone `later` no longer shares.
     pub(crate) fn unshared_bytes(&self, later: &Self) -> u64 {
         let (cost, len) = (self.memory_bytes(), self.len());
-        let samples = (cost / SAMPLE_BYTES).clamp(1, SAMPLES_MAX);
+        let samples = (cost / SAMPLE_BYTES).clamp(1, SAMPLED_ITEMS_MAX);
         let count = usize::try_from(samples).expect("a small number");
         let ranks = (0..count).map(|sample| (2 * sample + 1) * len / (2 * count));
         let copied = ranks.filter(|&rank| rank < len).filter(|&rank| {

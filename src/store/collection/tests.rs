@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::element::Kind;
 use super::large::Large;
-use super::parts::{DiffCursor, Format};
+use super::parts::{DiffCursor, ValueFormat};
 use super::value::Collection;
 use crate::tree::Item;
 
 fn to_large_collection(collection: &Collection<'_>) -> Large {
-    collection.clone().make_large().clone()
+    collection.clone().convert_to_large().clone()
 }
 
 /// Updates `copy` with the diff from `earlier` to `source`, and advances `earlier`. Returns the diff's bytes.
@@ -18,8 +18,8 @@ fn apply_diff(copy: &mut Large, earlier: &mut Large, source: &Collection<'_>) ->
     let (mut next, mut bytes) = (Some(DiffCursor::default()), 0);
     while let Some(at) = next {
         let (format, part, rest) = later.encode_part(Some(earlier), at, 700);
-        assert_eq!(Format::validate(format.flags(), &part), Some(format));
-        if format == Format::FirstPart(later.kind) {
+        assert_eq!(ValueFormat::validate(format.flags(), &part), Some(format));
+        if format == ValueFormat::FirstPart(later.kind) {
             *copy = Large::new(later.kind);
         }
         copy.apply_part(&part);
@@ -175,7 +175,7 @@ fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>
 
 #[test]
 fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
-    let (mut list, format) = (Large::new(Kind::List), Format::NextPart(Kind::List));
+    let (mut list, format) = (Large::new(Kind::List), ValueFormat::NextPart(Kind::List));
     let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
         let words = [name, value, number].map(u32::to_le_bytes);
         [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
@@ -187,7 +187,7 @@ fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
         ([0, size, 17], 0),
         ([0, size, 15], 1),
     ] {
-        assert_eq!(Format::validate(format.flags(), &chunk(words, bytes)), None, "{words:?}");
+        assert_eq!(ValueFormat::validate(format.flags(), &chunk(words, bytes)), None, "{words:?}");
     }
     let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
     let end = chunk([0, size, 16], 1);
@@ -237,9 +237,10 @@ fn a_scan_returns_all_stable_members_despite_changes() {
 
 #[test]
 fn malformed_values_are_refused() {
-    let (packed, part) = (Format::Packed(Kind::SortedSet), Format::NextPart(Kind::SortedSet));
-    assert_eq!(Format::validate(packed.flags(), b"\x02\0\x01a\0\x01b\x01\x40"), Some(packed));
-    let cases: [(Format, &[u8]); 8] = [
+    let (packed, part) =
+        (ValueFormat::Packed(Kind::SortedSet), ValueFormat::NextPart(Kind::SortedSet));
+    assert_eq!(ValueFormat::validate(packed.flags(), b"\x02\0\x01a\0\x01b\x01\x40"), Some(packed));
+    let cases: [(ValueFormat, &[u8]); 8] = [
         (packed, b"\0\0"),
         (packed, b"\x02\0\x01a\0"),
         (packed, b"\x02\0\x01b\0\x01a\0"),
@@ -250,6 +251,6 @@ fn malformed_values_are_refused() {
         (part, b"\x01\x02a"),
     ];
     for (format, value) in cases {
-        assert_eq!(Format::validate(format.flags(), value), None, "{value:?}");
+        assert_eq!(ValueFormat::validate(format.flags(), value), None, "{value:?}");
     }
 }

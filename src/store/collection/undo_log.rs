@@ -17,50 +17,51 @@ use crate::tree::{Item, ShortBytes};
 const UNDO_STEP_BYTES: u64 = 64;
 
 /// The approximate size of the tree nodes copied by a bulk removal and the writes after it.
-const COPIED_PATHS_BYTES: u64 = 16 << 10;
+const BULK_REMOVE_COPY_BYTES: u64 = 16 << 10;
 
-/// The journal size from which repeated overwrites are deduplicated, so that ordinary writes skip the lookup.
+/// Above this undo journal size, an item that is overwritten repeatedly is saved only once. Below it, ordinary writes
+/// skip the lookup that this needs.
 const DEDUP_THRESHOLD_BYTES: u64 = 1 << 20;
 
 /// Items up to this many bytes are always copied, because tracking them for deduplication would take as much memory.
 const SMALL_ITEM_BYTES: usize = 128;
 
-/// The maximum step capacity that an undo log keeps for reuse.
+/// The most undo steps for which a cleared undo log keeps its allocation.
 const REUSED_CAPACITY_MAX: usize = 16;
 
 /// The undo steps of one command on a collection of type `C`.
 pub(crate) struct UndoLog<C> {
     /// The first undo step, stored inline because most commands have only one.
     first_step: Option<UndoStep<C>>,
-    more_steps: Vec<UndoStep<C>>,
+    later_steps: Vec<UndoStep<C>>,
     /// The undo log's deterministic memory estimate. Commands are rejected based on it, so under older cluster versions
     /// it still includes the copies that deduplication avoids.
     bytes: u64,
-    /// The memory estimate of the call's journal when this log was started.
+    /// The bytes that the running command's undo journal already used when this collection's undo log was started.
     journal_bytes: u64,
-    saved_items: SavedItems,
+    saved_items: SavedItemKeys,
     rules: Rules,
 }
 
 /// The keys of the items whose old values an undo log of the current call has already saved.
 #[derive(Default)]
-pub(crate) struct SavedItems(Set<(u64, Box<[u8]>)>);
+pub(crate) struct SavedItemKeys(Set<(u64, Box<[u8]>)>);
 
-/// A saved item's bytes, stored inline if they fit in a step of [`UNDO_STEP_BYTES`].
+/// The bytes of an item saved for undo, stored inline if the undo step then stays within [`UNDO_STEP_BYTES`].
 type SavedBytes = ShortBytes<46, Box<[u8]>>;
 
 pub(super) enum UndoStep<C> {
-    /// An item with a new key was added.
+    /// An element was added to the collection without replacing another.
     Added { sort_key: u64, name: SavedBytes },
     /// This item was removed or replaced. Its name is the first `name_size` bytes.
     Removed { sort_key: u64, name_size: usize, bytes: SavedBytes },
-    /// An item in [`SavedItems`] was overwritten again, by one of the same size.
-    OverwrittenAgain { size: usize },
+    /// An item was overwritten by one of the same size. Its original value is already saved (see [`SavedItemKeys`]).
+    OverwrittenAgain { item_size: usize },
     /// The collection was rebuilt from a subset of its items. Holds the old collection.
     Rebuilt(Box<C>),
 }
 
-impl SavedItems {
+impl SavedItemKeys {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -68,18 +69,18 @@ impl SavedItems {
 }
 
 impl<C> UndoLog<C> {
-    /// Creates an empty log for a call whose journal has `journal_bytes` bytes and has saved the items in `saved_items`.
-    /// Reuses `spare`, which must be [cleared](Self::clear).
+    /// Creates an empty undo log for a command whose undo journal already uses `journal_bytes` bytes and has saved the
+    /// items in `saved_items`. Reuses `spare`, which must be [cleared](Self::clear).
     pub(crate) fn new(
         journal_bytes: u64,
-        saved_items: SavedItems,
+        saved_items: SavedItemKeys,
         rules: Rules,
         spare: Option<Box<Self>>,
     ) -> Box<Self> {
         let Some(mut log) = spare else {
             return Box::new(Self {
                 first_step: None,
-                more_steps: Vec::new(),
+                later_steps: Vec::new(),
                 bytes: 0,
                 journal_bytes,
                 saved_items,
@@ -96,8 +97,8 @@ impl<C> UndoLog<C> {
         self.bytes
     }
 
-    /// Takes the set of saved items, which the call's next log for this collection need not copy again.
-    pub(crate) fn take_saved_items(&mut self) -> SavedItems {
+    /// Takes the keys of the items already saved for undo, so the command's next edit need not copy those items again.
+    pub(crate) fn take_saved_items(&mut self) -> SavedItemKeys {
         std::mem::take(&mut self.saved_items)
     }
 
@@ -114,21 +115,21 @@ impl<C> UndoLog<C> {
     }
 
     pub(super) fn record_overwrite(&mut self, old: Item<'_>, new: Item<'_>) {
-        let size = old.size();
+        let item_size = old.size();
         let is_searched = self.journal_bytes + self.bytes >= DEDUP_THRESHOLD_BYTES
-            && size > SMALL_ITEM_BYTES
-            && size == new.size();
+            && item_size > SMALL_ITEM_BYTES
+            && item_size == new.size();
         let name = Item { value: &[], ..old };
         if !is_searched || self.saved_items.0.insert((old.order, name.concat_name_value().into())) {
             return self.record_removal(old);
         }
-        let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
+        let saved = if self.rules.bounds_repeated_arguments() { 0 } else { item_size as u64 };
         self.bytes += UNDO_STEP_BYTES + saved;
-        self.push(UndoStep::OverwrittenAgain { size });
+        self.push(UndoStep::OverwrittenAgain { item_size });
     }
 
-    /// Records that the collection was rebuilt. The cost of the copied items is discounted by a seventh of the removed
-    /// bytes, so that trimming works when memory is full.
+    /// Saves the `old` collection so that a rebuild can be undone. The memory charged for the copied items is
+    /// discounted by a seventh of the removed bytes, so that trimming works when memory is full.
     pub(super) fn record_rebuild(&mut self, old: C, old_cost: MemoryCost, new_cost: MemoryCost) {
         let (old_cost, new_cost) = (old_cost.under(self.rules), new_cost.under(self.rules));
         let removed = old_cost.saturating_sub(new_cost);
@@ -136,31 +137,31 @@ impl<C> UndoLog<C> {
         self.push(UndoStep::Rebuilt(Box::new(old)));
     }
 
-    /// Records a bulk removal. The remaining items are shared with `old`, except for a few tree paths.
+    /// Saves the `old` collection to undo a bulk removal. Its remaining items stay shared, except in a few tree nodes.
     pub(super) fn record_bulk_removal(&mut self, old: C, [old_cost, new_cost]: [MemoryCost; 2]) {
-        self.bytes += COPIED_PATHS_BYTES
+        self.bytes += BULK_REMOVE_COPY_BYTES
             + old_cost.under(self.rules).saturating_sub(new_cost.under(self.rules));
         self.push(UndoStep::Rebuilt(Box::new(old)));
     }
 
     /// Returns the undo steps, newest first.
     pub(super) fn into_steps(self) -> impl Iterator<Item = UndoStep<C>> {
-        self.first_step.into_iter().chain(self.more_steps).rev()
+        self.first_step.into_iter().chain(self.later_steps).rev()
     }
 
-    /// Frees the steps, yielding periodically, and keeps a small capacity for reuse.
+    /// Frees the undo steps, yielding periodically, and keeps a small allocation for the next command.
     pub(crate) fn clear(&mut self) {
         self.first_step = None;
         meter::tick(8);
-        self.more_steps.drain(..).for_each(|_| meter::tick(8));
-        self.more_steps.shrink_to(REUSED_CAPACITY_MAX);
+        self.later_steps.drain(..).for_each(|_| meter::tick(8));
+        self.later_steps.shrink_to(REUSED_CAPACITY_MAX);
     }
 
     #[inline]
     fn push(&mut self, step: UndoStep<C>) {
         match self.first_step {
             None => self.first_step = Some(step),
-            Some(_) => self.more_steps.push(step),
+            Some(_) => self.later_steps.push(step),
         }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum Storage<'a> {
     Large(LargeRef<'a>),
 }
 
-enum Elements<'a> {
+enum ElementIter<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
     Large(ItemIter<'a>),
     ExpiringFields(FieldIter<'a>),
@@ -119,7 +119,7 @@ impl<'a> Collection<'a> {
     /// Returns the approximate memory use.
     pub fn memory_cost(&self) -> MemoryCost {
         match &self.storage {
-            Storage::Packed(bytes) => MemoryCost::uniform(bytes.len() as u64),
+            Storage::Packed(bytes) => MemoryCost::same_as_legacy(bytes.len() as u64),
             Storage::Large(large) => large.memory_cost(),
         }
     }
@@ -150,12 +150,12 @@ impl<'a> Collection<'a> {
             Storage::Packed(bytes) => {
                 let mut found = Vec::with_capacity(ranks.len().min(packed::element_count(bytes)));
                 found.extend(packed::elements(self.kind, bytes).take(ranks.end).skip(ranks.start));
-                Elements::Packed(found.into_iter())
+                ElementIter::Packed(found.into_iter())
             }
             Storage::Large(hash) if hash.has_deadlines() => {
-                Elements::ExpiringFields(FieldIter::new(hash, self.now_ms, ranks))
+                ElementIter::ExpiringFields(FieldIter::new(hash, self.now_ms, ranks))
             }
-            Storage::Large(large) => Elements::Large(large.rank_tree().items(ranks)),
+            Storage::Large(large) => ElementIter::Large(large.rank_tree().items(ranks)),
         }
     }
 
@@ -254,12 +254,12 @@ impl<'a> Collection<'a> {
             if last.is_some_and(|last| last != item.order) {
                 return item.order;
             }
-            last = visit(Some(charge_visit(item.into()))).then_some(item.order);
+            last = visit(Some(charge_element_read(item.into()))).then_some(item.order);
         }
         0
     }
 
-    /// Charges the meter for one lookup, which is a linear search in a small collection.
+    /// Charges the running command the CPU cost of one lookup, which is a linear search in a small collection.
     #[inline]
     pub(super) fn charge_lookup_cost(&self, name: &[u8]) {
         let work = match &self.storage {
@@ -295,7 +295,7 @@ impl Collection<'_> {
                 return old.is_none();
             }
         }
-        self.make_large().put(large::item_by_name(kind, new));
+        self.convert_to_large().put(large::item_by_name(kind, new));
         self.len() > before
     }
 
@@ -335,7 +335,7 @@ impl Collection<'_> {
             Storage::Packed(bytes) if packed::can_add(Kind::List, bytes, new) => {
                 packed::splice(Kind::List, bytes, rank..rank, Some(new));
             }
-            _ => self.make_large().insert(rank, value),
+            _ => self.convert_to_large().insert(rank, value),
         }
     }
 
@@ -367,7 +367,7 @@ impl Collection<'_> {
         }
     }
 
-    pub(super) fn make_large(&mut self) -> &mut Large {
+    pub(super) fn convert_to_large(&mut self) -> &mut Large {
         if let Storage::Packed(bytes) = &self.storage {
             let mut large = Large::new(self.kind);
             for element in packed::elements(self.kind, bytes) {
@@ -383,7 +383,7 @@ impl Collection<'_> {
     }
 }
 
-impl<'a> Iterator for Elements<'a> {
+impl<'a> Iterator for ElementIter<'a> {
     type Item = Element<'a>;
 
     #[inline]
@@ -393,11 +393,11 @@ impl<'a> Iterator for Elements<'a> {
             Self::Large(items) => items.next().map(Element::from),
             Self::ExpiringFields(fields) => fields.next().map(|(field, _)| field),
         }
-        .map(charge_visit)
+        .map(charge_element_read)
     }
 }
 
-impl DoubleEndedIterator for Elements<'_> {
+impl DoubleEndedIterator for ElementIter<'_> {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
         match self {
@@ -405,12 +405,12 @@ impl DoubleEndedIterator for Elements<'_> {
             Self::Large(items) => items.next_back().map(Element::from),
             Self::ExpiringFields(fields) => fields.next_back().map(|(field, _)| field),
         }
-        .map(charge_visit)
+        .map(charge_element_read)
     }
 }
 
 #[inline]
-pub(super) fn charge_visit(element: Element<'_>) -> Element<'_> {
+pub(super) fn charge_element_read(element: Element<'_>) -> Element<'_> {
     meter::charge_bytes(VISIT_CPU_COST, element.name.len() + element.value.len());
     element
 }

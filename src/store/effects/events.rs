@@ -15,9 +15,9 @@ const EVENT_OVERHEAD: usize = 64;
 
 /// An event to publish to pub/sub subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum PubSubEvent {
     /// A keyspace event.
-    Key {
+    Keyspace {
         /// The event's name in Redis, such as `del`.
         name: &'static str,
         /// The key's database, by the number that clients use.
@@ -35,7 +35,7 @@ pub enum Event {
         message: Vec<u8>,
     },
     /// Events were dropped because the queue was full.
-    Lost,
+    QueueOverflow,
 }
 
 /// A keyspace event's class, as a letter of `notify-keyspace-events`, and its name.
@@ -58,10 +58,10 @@ pub struct KeyChange {
     pub is_removed: bool,
 }
 
-/// A bounded queue of events. It records nothing until [`Self::set_classes`] turns it on.
+/// A bounded queue of keyspace events and pub/sub messages. Disabled until [`Self::set_classes`] turns it on.
 #[derive(Default)]
 pub struct EventRecorder {
-    /// Whether messages are recorded.
+    /// Whether published pub/sub messages are recorded.
     is_enabled: bool,
     /// A bit mask of the recorded event classes, indexed by the ASCII code of each class letter.
     class_mask: u128,
@@ -69,7 +69,7 @@ pub struct EventRecorder {
     pub(crate) key_changes: Option<Vec<KeyChange>>,
     /// The database and key of each removed stream that clients may be blocked on. Recorded even when disabled.
     pub(crate) removed_streams: BTreeSet<(u8, Vec<u8>)>,
-    events: Vec<Event>,
+    events: Vec<PubSubEvent>,
     /// The memory estimate of the recorded events, including dropped ones.
     memory_bytes: usize,
     /// The size of the queued long messages, which `memory_bytes` excludes.
@@ -91,9 +91,9 @@ impl EventRecorder {
         (self.is_enabled, self.class_mask) = (classes.is_some(), classes.unwrap_or(0));
     }
 
-    /// Removes and returns the recorded events, in order.
+    /// Removes and returns the recorded keyspace events and pub/sub messages, in order.
     #[inline]
-    pub fn take_events(&mut self) -> Vec<Event> {
+    pub fn take_events(&mut self) -> Vec<PubSubEvent> {
         (self.memory_bytes, self.long_message_bytes) = (0, 0);
         std::mem::take(&mut self.events)
     }
@@ -105,7 +105,7 @@ impl EventRecorder {
     }
 
     /// Collects further key changes in `changes`, or stops collecting if it is `None`. Returns the previous list.
-    pub const fn replace_changes(
+    pub const fn replace_key_changes(
         &mut self,
         changes: Option<Vec<KeyChange>>,
     ) -> Option<Vec<KeyChange>> {
@@ -127,7 +127,7 @@ impl EventRecorder {
 
     /// Appends the recorded events to `events`. They still count towards the limit until `take_events` is called.
     #[inline]
-    pub fn move_events(&mut self, events: &mut Vec<Event>) {
+    pub fn move_events(&mut self, events: &mut Vec<PubSubEvent>) {
         events.append(&mut self.events);
     }
 
@@ -140,7 +140,7 @@ impl EventRecorder {
     /// Records a keyspace event, if its class is wanted.
     pub fn add_key_event(&mut self, (class, name): EventType, database: u8, key: &[u8]) {
         if self.class_mask >> class & 1 == 1 && self.try_reserve(key.len()) {
-            self.events.push(Event::Key { name, database, key: key.to_vec() });
+            self.events.push(PubSubEvent::Keyspace { name, database, key: key.to_vec() });
         }
     }
 
@@ -155,14 +155,16 @@ impl EventRecorder {
         self.long_message_bytes += long_bytes;
         if self.try_reserve(channel.len() + message.len() - long_bytes) {
             let (channel, message) = (channel.to_vec(), message.to_vec());
-            self.events.push(Event::Message { is_sharded, channel, message });
+            self.events.push(PubSubEvent::Message { is_sharded, channel, message });
         }
     }
 
     fn try_reserve(&mut self, size: usize) -> bool {
         self.memory_bytes += size + EVENT_OVERHEAD;
-        if self.memory_bytes > QUEUE_BYTES_MAX && self.events.last() != Some(&Event::Lost) {
-            self.events.push(Event::Lost);
+        if self.memory_bytes > QUEUE_BYTES_MAX
+            && self.events.last() != Some(&PubSubEvent::QueueOverflow)
+        {
+            self.events.push(PubSubEvent::QueueOverflow);
         }
         self.memory_bytes <= QUEUE_BYTES_MAX
     }

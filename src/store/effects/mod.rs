@@ -6,4 +6,6 @@ mod events;
 
 pub use self::changes::KeyChangeLog;
 pub(crate) use self::events::EventSavepoint;
-pub use self::events::{DEL_EVENT, Event, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
+pub use self::events::{
+    DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT, PubSubEvent,
+};

@@ -11,7 +11,7 @@ const WORD_MIX: u64 = 0xd6e8_feb8_6659_fd93;
 const FINISH_MIX: u64 = 0xa076_1d64_78bd_642f;
 const VERSION_MIX: u64 = 0x8f5c_28f5_c28f_5c29;
 const EXPIRY_MIX: u64 = 0xe703_7ed1_a0b4_28db;
-/// The increment of the position salt from one word to the next.
+/// The amount added to the hash salt for each 8-byte word, so that a word's hash depends on its position.
 const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Hashes `bytes` with `seed`.
@@ -107,7 +107,7 @@ pub(crate) const fn of_length(length: usize) -> u64 {
 
 /// Hashes a key's version and expiry, if it has one. `key` is the hash of the key's name.
 #[inline]
-pub(crate) fn of_meta(key: u64, version: u64, expiry: u64) -> u64 {
+pub(crate) fn of_key_meta(key: u64, version: u64, expiry: u64) -> u64 {
     let hash = fold_mul(key ^ VERSION_MIX, version ^ WORD_MIX);
     if expiry == 0 {
         hash
@@ -198,7 +198,7 @@ mod tests {
     fn version_and_expiry_matter() {
         let all = [(1, 0), (2, 0), (1, 1), (1, 2), (2, 1)];
         let seen: std::collections::BTreeSet<u64> =
-            all.iter().map(|&(version, expiry)| of_meta(9, version, expiry)).collect();
+            all.iter().map(|&(version, expiry)| of_key_meta(9, version, expiry)).collect();
         assert_eq!(seen.len(), all.len());
     }
 

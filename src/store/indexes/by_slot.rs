@@ -7,7 +7,7 @@ const SLOTS_PER_BLOCK: usize = 64;
 /// One value per slot. Unwritten slots have the default value.
 #[derive(Default)]
 pub(crate) struct SlotArray<T> {
-    /// The lazily allocated blocks of values. Empty until the first write.
+    /// The per-slot values, in lazily allocated blocks of `SLOTS_PER_BLOCK`. Empty until the first write.
     blocks: Vec<Option<Box<[T; SLOTS_PER_BLOCK]>>>,
 }
 

@@ -20,14 +20,14 @@ const OFFSET_HASH_SEED: u64 = 0x51c7_e2a9_0b64_d83f;
 
 /// A migration chunk that lags by at most this much is attributed to transit time, not clock skew. Its slot gets no
 /// offset, so that repeated migrations lose no time.
-const TRANSIT_MAX_MS: i64 = 20;
+const CHUNK_TRANSIT_MAX_MS: i64 = 20;
 
 /// How far the time of each slot is ahead of its group's log time, in milliseconds.
 #[derive(Clone, Debug, Default)]
 pub struct ClockOffsets {
     /// The clock offset of each slot, omitting zero offsets.
     by_slot: BTreeMap<Slot, i64>,
-    /// The sum of the hashes of all offsets.
+    /// An order-independent checksum of all slots' clock offsets: the sum of their hashes.
     hash: u64,
 }
 
@@ -35,7 +35,7 @@ impl ClockOffsets {
     /// Estimates a slot's offset from a migration chunk sent at slot time `sent_ms` and applied at log time `now_ms`.
     pub fn estimate_offset(sent_ms: u64, now_ms: u64) -> i64 {
         let offset = sent_ms.wrapping_sub(now_ms).cast_signed();
-        if (-TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
+        if (-CHUNK_TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
     }
 
     /// Returns how far the slot's clock is ahead of the group's log time, in milliseconds.
@@ -61,11 +61,11 @@ impl ClockOffsets {
     }
 
     /// The first slot at or after `from` that has an offset.
-    pub fn next_slot(&self, from: Slot) -> Option<(Slot, i64)> {
+    pub fn next_slot_with_offset(&self, from: Slot) -> Option<(Slot, i64)> {
         self.by_slot.range(from..).next().map(|(&slot, &offset)| (slot, offset))
     }
 
-    /// Returns a hash of all offsets, or 0 if there are none.
+    /// Returns a hash of all slots' clock offsets, or 0 if no slot has one.
     pub const fn hash(&self) -> u64 {
         self.hash
     }
@@ -77,7 +77,7 @@ impl ClockOffsets {
     }
 }
 
-/// Returns one offset's contribution to the hash of all offsets.
+/// Hashes one slot's clock offset. The hash of all slots' offsets is the sum of these.
 pub fn hash_of_offset(slot: Slot, offset: i64) -> u64 {
     let words = [slot.number().into(), offset.cast_unsigned()];
     if offset == 0 { 0 } else { content_hash::of_words(OFFSET_HASH_SEED, &words) }

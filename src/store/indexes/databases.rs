@@ -26,10 +26,10 @@ pub(crate) type DatabaseSizes = [DatabaseSize; DATABASES as usize];
 /// Per-slot database statistics. Derived from the tables, so not stored in snapshots.
 #[derive(Clone, Default)]
 pub(crate) struct DatabaseStats {
-    /// The database sizes of each slot. Stored database 0 is not counted, which keeps the common case free.
+    /// Each slot's key counts per database. Keys stored in database 0 are not counted, so the usual case costs nothing.
     pub(crate) sizes_by_slot: BTreeMap<Slot, DatabaseSizes>,
     /// The number of slots that have a `SWAPDB` mapping.
-    pub(crate) swapped_slots: u64,
+    pub(crate) swapdb_slot_count: u64,
 }
 
 impl DatabaseMap {
@@ -55,26 +55,26 @@ impl DatabaseStats {
     /// Updates the counts for a changed entry. `expiries` is `[old, new]`, where `None` means that the entry is absent.
     #[inline]
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {
-        if name.database == 0 && !name.is_record {
+        if name.database == 0 && !name.is_internal {
             return;
         }
         let [old, new] = expiries.map(|it| (u64::from(it.is_some()), u64::from(it > Some(0))));
         if name == DB_MAP {
-            self.swapped_slots = self.swapped_slots + new.0 - old.0;
-        } else if !name.is_record && old != new {
+            self.swapdb_slot_count = self.swapdb_slot_count + new.0 - old.0;
+        } else if !name.is_internal && old != new {
             let size = &mut self.sizes_by_slot.entry(slot).or_default()[usize::from(name.database)];
             *size = (size.0 + new.0 - old.0, size.1 + new.1 - old.1);
         }
     }
 
     pub(crate) fn clear(&mut self, slot: Slot, table: &Table) -> Option<Box<DatabaseSizes>> {
-        self.swapped_slots -= u64::from(table.get(DB_MAP).is_some());
+        self.swapdb_slot_count -= u64::from(table.get(DB_MAP).is_some());
         self.sizes_by_slot.remove(&slot).map(Box::new)
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table, sizes: Option<Box<DatabaseSizes>>) {
-        self.swapped_slots += u64::from(table.get(DB_MAP).is_some());
+        self.swapdb_slot_count += u64::from(table.get(DB_MAP).is_some());
         self.sizes_by_slot.extend(sizes.map(|sizes| (slot, *sizes)));
     }
 }

@@ -109,7 +109,7 @@ impl ExpiryIndex {
 
     /// Returns whether any slot has an expiry deadline at or before this log time.
     #[inline]
-    pub(crate) fn is_any_due(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_due_expiry(&self, now_ms: u64) -> bool {
         self.earliest_deadline.is_some_and(|earliest| earliest <= now_ms)
     }
 
@@ -180,7 +180,7 @@ mod tests {
                 |slot| Some((expiries.clock_offsets.log_time(slot, first_in(&model, slot)?), slot));
             let firsts: BTreeSet<_> = slots.into_iter().filter_map(first).collect();
             assert!(expiries.first_deadlines().eq(firsts.iter().copied()), "step {step}");
-            assert_eq!(expiries.is_any_due(3), firsts.first().is_some_and(|it| it.0 <= 3));
+            assert_eq!(expiries.has_due_expiry(3), firsts.first().is_some_and(|it| it.0 <= 3));
             assert_eq!(expiries.key_count(), model.values().filter(|it| **it != 0).count() as u64);
         }
     }

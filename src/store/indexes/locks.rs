@@ -17,11 +17,11 @@ use crate::table::{Name, Table};
 /// The kind of a lock's holder or waiter. The discriminants are stored in records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockKind {
-    /// Held by a prepared transaction. This is the only kind without a lease.
+    /// A lock held by a prepared transaction. It is the only kind that has no lease, and so never expires.
     Prepared,
-    /// Held by pipelines until their commands have run.
+    /// A lock that client pipelines hold on their keys until their commands have run.
     Pipeline,
-    /// Held for a blocked client whose awaited element has arrived.
+    /// A lock that reserves a key for a blocked client, once the element that the client waits for has arrived.
     Reserved,
     /// A lock queue entry for commands that are waiting to use the keys.
     QueuedCommand,
@@ -29,7 +29,7 @@ pub enum LockKind {
     QueuedLock,
 }
 
-const KINDS: [LockKind; 5] = [
+const LOCK_KINDS: [LockKind; 5] = [
     LockKind::Prepared,
     LockKind::Pipeline,
     LockKind::Reserved,
@@ -41,10 +41,10 @@ const KINDS: [LockKind; 5] = [
 #[derive(Debug)]
 pub struct Lock {
     /// The slot that stores the lock's record.
-    pub home_slot: Slot,
+    pub record_slot: Slot,
     /// The name of the lock's record.
     pub name: Vec<u8>,
-    /// The kind of holder or waiter.
+    /// The kind of owner that holds or waits for the lock, such as a prepared transaction or a pipeline.
     pub kind: LockKind,
     /// The ID of the lock's holder.
     pub owner: u64,
@@ -52,7 +52,7 @@ pub struct Lock {
     pub age_order: u64,
     /// The locked keys, sorted.
     pub keys: Vec<KeyLock>,
-    /// The end of the lock's lease on the clock of `home_slot`, or 0 if it has no lease.
+    /// The end of the lock's lease on the clock of `record_slot`, or 0 if it has no lease.
     pub(crate) expiry: u64,
 }
 
@@ -62,13 +62,13 @@ pub(crate) struct LockIndex {
     /// Single-slot and transaction locks, listed under each slot that they cover. Shared and exclusive locks have
     /// separate sorted lists, so that thousands of readers of one key need not scan each other.
     by_slot: Map<Slot, [Vec<Rc<Lock>>; 2]>,
-    /// The number of `by_slot` locks whose record each slot stores. This map provides their iteration order.
+    /// For each slot, how many of the locks in `by_slot` are stored in it. Gives those locks an iteration order.
     records_per_slot: BTreeMap<Slot, usize>,
     /// The multi-slot locks that belong to no transaction, with their slots. There are only a few per gateway.
-    multi_slot: Vec<(Lock, SlotSet)>,
-    counts_by_kind: [usize; KINDS.len()],
+    multi_slot_locks: Vec<(Lock, SlotSet)>,
+    counts_by_kind: [usize; LOCK_KINDS.len()],
     /// Whether a lock or queue entry that blocked other waiters may have been released. Not replicated.
-    pub(crate) has_changed: bool,
+    pub(crate) may_have_released: bool,
 }
 
 impl LockKind {
@@ -91,41 +91,41 @@ impl LockKind {
 
 impl Lock {
     /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
-    pub fn read(home_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+    pub fn read(record_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
         let [KEY_LOCK_PREFIX, kind] = reader.take_array().ok()? else { return None };
         let (kind, owner, age_order) =
-            (*KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
+            (*LOCK_KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
         let keys = KeyLock::read_list(reader.0)?;
-        Some(Self { home_slot, name: name.to_vec(), kind, owner, age_order, keys, expiry })
+        Some(Self { record_slot, name: name.to_vec(), kind, owner, age_order, keys, expiry })
     }
 
-    /// Returns whether this is a prepared transaction's lock with keys outside `home_slot`.
+    /// Returns whether this is a prepared transaction's lock with keys outside `record_slot`.
     pub fn spans_slots(&self) -> bool {
         self.kind == LockKind::Prepared && self.other_slots().next().is_some()
     }
 
-    /// Returns the slots other than `home_slot` in which the lock has keys, in ascending order.
+    /// Returns the slots other than `record_slot` in which the lock has keys, in ascending order.
     pub fn other_slots(&self) -> impl Iterator<Item = Slot> {
         let runs = self.keys.chunk_by(|a, b| a.slot() == b.slot());
-        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.home_slot)
+        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.record_slot)
     }
 
     fn record_key(&self) -> (Slot, &[u8]) {
-        (self.home_slot, &self.name)
+        (self.record_slot, &self.name)
     }
 
     /// Returns the lock's sort key within a slot. It orders by kind and owner first, as they start the record name.
     fn sort_key(&self) -> (&[u8], Slot) {
-        (&self.name, self.home_slot)
+        (&self.name, self.record_slot)
     }
 }
 
 impl LockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
     pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
-        self.has_changed |= expiry.is_none();
-        if !name.is_record || name.key.first() != Some(&KEY_LOCK_PREFIX) {
+        self.may_have_released |= expiry.is_none();
+        if !name.is_internal || name.key.first() != Some(&KEY_LOCK_PREFIX) {
             return;
         }
         self.remove(home_slot, name.key);
@@ -136,11 +136,11 @@ impl LockIndex {
     }
 
     fn insert(&mut self, lock: Lock) {
-        if lock.spans_slots() || lock.keys.iter().all(|key| key.slot() == Some(lock.home_slot)) {
+        if lock.spans_slots() || lock.keys.iter().all(|key| key.slot() == Some(lock.record_slot)) {
             let (is_exclusive, lock) =
                 (lock.keys.iter().any(|key| key.is_exclusive()), Rc::new(lock));
-            *self.records_per_slot.entry(lock.home_slot).or_default() += 1;
-            for slot in lock.other_slots().chain([lock.home_slot]) {
+            *self.records_per_slot.entry(lock.record_slot).or_default() += 1;
+            for slot in lock.other_slots().chain([lock.record_slot]) {
                 let list = &mut self.by_slot.entry(slot).or_default()[usize::from(is_exclusive)];
                 let position = list.partition_point(|it| it.sort_key() < lock.sort_key());
                 list.insert(position, lock.clone());
@@ -148,15 +148,15 @@ impl LockIndex {
             return;
         }
         let slots = lock.keys.iter().map(|key| key.slot()).collect::<Option<_>>();
-        let at = self.multi_slot.partition_point(|it| it.0.record_key() < lock.record_key());
-        self.multi_slot.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
+        let at = self.multi_slot_locks.partition_point(|it| it.0.record_key() < lock.record_key());
+        self.multi_slot_locks.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
     }
 
     fn remove(&mut self, home_slot: Slot, name: &[u8]) {
         if let Ok(at) =
-            self.multi_slot.binary_search_by(|it| it.0.record_key().cmp(&(home_slot, name)))
+            self.multi_slot_locks.binary_search_by(|it| it.0.record_key().cmp(&(home_slot, name)))
         {
-            self.counts_by_kind[self.multi_slot.remove(at).0.kind as usize] -= 1;
+            self.counts_by_kind[self.multi_slot_locks.remove(at).0.kind as usize] -= 1;
         } else if let Some(lock) = self.remove_from_slot(home_slot, (name, home_slot)) {
             self.counts_by_kind[lock.kind as usize] -= 1;
             let count = self.records_per_slot.remove(&home_slot).expect("the lock was listed");
@@ -181,7 +181,7 @@ impl LockIndex {
     /// Removes the locks whose records are in this slot.
     pub(crate) fn clear(&mut self, home_slot: Slot) {
         let stored =
-            self.locks_on(home_slot, LockMode::Exclusive).filter(|it| it.home_slot == home_slot);
+            self.locks_on(home_slot, LockMode::Exclusive).filter(|it| it.record_slot == home_slot);
         // Remove the locks in reverse order, to avoid shifting the remaining ones.
         for name in stored.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
             self.remove(home_slot, name);
@@ -223,16 +223,16 @@ impl LockIndex {
 
     #[inline]
     fn multi_slot_locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        let locks = self.multi_slot.iter();
-        locks.filter(move |it| it.1.contains(slot) || it.0.home_slot == slot).map(|it| &it.0)
+        let locks = self.multi_slot_locks.iter();
+        locks.filter(move |it| it.1.contains(slot) || it.0.record_slot == slot).map(|it| &it.0)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
         let stored = self.records_per_slot.keys().flat_map(|&slot| {
             let locks = self.by_slot[&slot].iter().flatten().map(Rc::as_ref);
-            locks.filter(move |it| it.home_slot == slot)
+            locks.filter(move |it| it.record_slot == slot)
         });
-        stored.chain(self.multi_slot.iter().map(|it| &it.0))
+        stored.chain(self.multi_slot_locks.iter().map(|it| &it.0))
     }
 
     #[inline]

@@ -20,12 +20,12 @@ pub(crate) struct PreparedTxnIndex {
     /// The number of prepare (`HOLD`) records.
     prepared_count: usize,
     /// The first and last slot of each range locked by a prepared transaction. The ranges do not overlap.
-    ranges: BTreeMap<Slot, Slot>,
+    locked_ranges: BTreeMap<Slot, Slot>,
 }
 
 fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
     match *name.key {
-        _ if !name.is_record => None,
+        _ if !name.is_internal => None,
         [tag @ (PREPARE | FENCE_RECORD)] => Some((tag, slot, 0)),
         [PREPARE, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
@@ -43,7 +43,7 @@ fn range_end((tag, _, end): RecordKey) -> Option<Slot> {
     Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == PREPARE)
 }
 
-fn record_range(tag: u8, slot: Slot) -> RangeInclusive<RecordKey> {
+fn record_key_range(tag: u8, slot: Slot) -> RangeInclusive<RecordKey> {
     (tag, slot, 0)..=(tag, slot, u64::MAX)
 }
 
@@ -53,8 +53,8 @@ impl PreparedTxnIndex {
         let Some(key) = record_key(slot, name) else { return };
         let is_hold = key.0 == PREPARE;
         match range_end(key) {
-            Some(last) if exists => _ = self.ranges.insert(slot, last),
-            Some(_) => _ = self.ranges.remove(&slot),
+            Some(last) if exists => _ = self.locked_ranges.insert(slot, last),
+            Some(_) => _ = self.locked_ranges.remove(&slot),
             None => {}
         }
         if exists {
@@ -65,10 +65,10 @@ impl PreparedTxnIndex {
     }
 
     pub(crate) fn clear(&mut self, slot: Slot) {
-        self.prepared_count -= self.records.range(record_range(PREPARE, slot)).count();
-        self.ranges.remove(&slot);
+        self.prepared_count -= self.records.range(record_key_range(PREPARE, slot)).count();
+        self.locked_ranges.remove(&slot);
         for tag in [PREPARE, DECISION_PREFIX, FENCE_RECORD] {
-            self.records.extract_if(record_range(tag, slot), |_| true).for_each(drop);
+            self.records.extract_if(record_key_range(tag, slot), |_| true).for_each(drop);
         }
     }
 
@@ -93,7 +93,7 @@ impl PreparedTxnIndex {
         &self,
         slots: RangeInclusive<Slot>,
     ) -> Option<RangeInclusive<Slot>> {
-        let (&first, &last) = self.ranges.range(..=*slots.end()).next_back()?;
+        let (&first, &last) = self.locked_ranges.range(..=*slots.end()).next_back()?;
         (last >= *slots.start()).then_some(first..=last)
     }
 

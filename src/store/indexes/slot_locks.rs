@@ -17,41 +17,41 @@ pub(crate) struct SlotLockIndex {
     /// All slot locks. There are only a few per gateway.
     pub(crate) locks: Vec<SlotLock>,
     /// The locked slot that the running call may access, because the call's own pipeline holds the lock.
-    pub(crate) accessible_slot: Cell<Option<Slot>>,
+    pub(crate) slot_locked_by_caller: Cell<Option<Slot>>,
 }
 
 pub(crate) struct SlotLock {
     /// The slot that stores the lock's record.
-    pub(crate) home_slot: Slot,
+    pub(crate) record_slot: Slot,
     pub(crate) nonce: u64,
     pub(crate) name: Vec<u8>,
     pub(crate) keys: Vec<LockedKey>,
     /// The slots that contain the locked keys.
     pub(crate) slots: SlotSet,
-    /// The end of the lock's lease, on the clock of `home_slot`.
+    /// The end of the lock's lease, on the clock of `record_slot`.
     pub(crate) expiry: u64,
 }
 
 impl SlotLockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
-    pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
-        let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK_PREFIX]).filter(|_| name.is_record)
+    pub(crate) fn update(&mut self, record_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
+        let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK_PREFIX]).filter(|_| name.is_internal)
         else {
             return;
         };
-        self.locks.retain(|lock| lock.home_slot != home_slot || lock.name != name.key);
+        self.locks.retain(|lock| lock.record_slot != record_slot || lock.name != name.key);
         if let Some(expiry) = expiry
             && let Some((nonce, rest)) = rest.split_first_chunk()
             && let Some(keys) = locked_keys_of(rest)
         {
             let (name, slots) = (name.key.to_vec(), keys.iter().map(|it| it.slot()).collect());
             let nonce = u64::from_le_bytes(*nonce);
-            self.locks.push(SlotLock { home_slot, nonce, name, keys, slots, expiry });
+            self.locks.push(SlotLock { record_slot, nonce, name, keys, slots, expiry });
         }
     }
 
     pub(crate) fn clear(&mut self, home_slot: Slot) {
-        self.locks.retain(|lock| lock.home_slot != home_slot);
+        self.locks.retain(|lock| lock.record_slot != home_slot);
     }
 
     /// Undoes [`Self::clear`].

@@ -10,19 +10,19 @@ use crate::table::{Entry, entry_cost};
 /// The memory of internal records and expiring keys, by slot. Derived from the entries, so not in snapshots.
 #[derive(Default)]
 pub(super) struct MemoryBreakdown {
-    total: CategoryBytes,
-    slots: SlotArray<CategoryBytes>,
+    total: BytesByCategory,
+    slots: SlotArray<BytesByCategory>,
     /// Whether counting is disabled, as it is for scratch tables.
     is_disabled: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct CategoryBytes {
+pub(super) struct BytesByCategory {
     pub(super) internal_records: u64,
     pub(super) expiring_keys: u64,
 }
 
-impl CategoryBytes {
+impl BytesByCategory {
     /// Assigns one entry's `cost` to its category.
     #[inline]
     pub(super) const fn new(is_record: bool, cost: u64, expiry: u64) -> Self {
@@ -50,14 +50,14 @@ impl MemoryBreakdown {
 
     /// Updates the totals after some of the slot's entries changed in size from `old` to `new`.
     #[inline]
-    pub(super) fn replace(&mut self, slot: Slot, old: CategoryBytes, new: CategoryBytes) {
+    pub(super) fn update_slot(&mut self, slot: Slot, old: BytesByCategory, new: BytesByCategory) {
         if old.internal_records != new.internal_records || old.expiring_keys != new.expiring_keys {
             self.update(slot, old, new);
         }
     }
 
     #[inline(never)]
-    fn update(&mut self, slot: Slot, old: CategoryBytes, new: CategoryBytes) {
+    fn update(&mut self, slot: Slot, old: BytesByCategory, new: BytesByCategory) {
         if self.is_disabled {
             return;
         }
@@ -66,18 +66,18 @@ impl MemoryBreakdown {
     }
 
     /// Resets a slot's byte counts, and returns their previous values.
-    pub(super) fn clear(&mut self, slot: Slot) -> CategoryBytes {
+    pub(super) fn clear(&mut self, slot: Slot) -> BytesByCategory {
         let parts = self.of_slot(slot);
-        self.replace(slot, parts, CategoryBytes::default());
+        self.update_slot(slot, parts, BytesByCategory::default());
         parts
     }
 
     #[inline]
-    pub(super) const fn total(&self) -> CategoryBytes {
+    pub(super) const fn total(&self) -> BytesByCategory {
         self.total
     }
 
-    pub(super) fn of_slot(&self, slot: Slot) -> CategoryBytes {
+    pub(super) fn of_slot(&self, slot: Slot) -> BytesByCategory {
         self.slots.get(slot)
     }
 }

@@ -7,19 +7,19 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
-use super::breakdown::CategoryBytes;
+use super::breakdown::BytesByCategory;
 use super::journal::UndoOp;
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::allocation::MemoryCost;
-use crate::collection::{Collection, Format, Kind};
+use crate::collection::{Collection, Kind, ValueFormat};
 use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
 use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StrRef};
-use crate::table::{Deadlines, Entry, Location, Meta, Name, entry_cost, v3_memory_cost};
+use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_memory_cost};
 
-/// The metered cost of adding, changing or removing an entry, excluding the hashing of its bytes.
+/// The CPU cost charged for adding, changing or removing a key, excluding the hashing of its bytes.
 const CHANGE_CPU_COST: u64 = 25;
 
 const FIELDS_EXPIRED_EVENT: EventType = (b'h', "hexpired");
@@ -44,7 +44,7 @@ impl SlotTables {
         self.cursor_at(Location { slot, hash: name.hash() }, name)
     }
 
-    /// Like `live_cursor`, with a precomputed slot and hash.
+    /// Returns a cursor for `name`, given its precomputed slot and hash. An expired key is removed first.
     #[inline]
     pub fn cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
         let (at, name) = self.stored_location(at, name);
@@ -87,8 +87,8 @@ impl KeyCursor<'_> {
     /// Sets the value and clears the expiry.
     #[inline]
     pub fn put(&mut self, value: &[u8]) {
-        let version = self.tables.context.version;
-        self.put_with_meta(value, Meta { version, expiry: 0 });
+        let version = self.tables.log_context.version;
+        self.put_with_meta(value, KeyMeta { version, expiry: 0 });
     }
 
     /// Sets the key's value and keeps its expiry.
@@ -100,12 +100,12 @@ impl KeyCursor<'_> {
     /// Sets value and expiry.
     #[inline]
     pub fn put_with_expiry(&mut self, value: &[u8], expiry: u64) {
-        let version = self.tables.context.version;
-        self.put_with_meta(value, Meta { version, expiry });
+        let version = self.tables.log_context.version;
+        self.put_with_meta(value, KeyMeta { version, expiry });
     }
 
     #[inline]
-    pub(crate) fn put_with_meta(&mut self, value: &[u8], meta: Meta) {
+    pub(crate) fn put_with_meta(&mut self, value: &[u8], meta: KeyMeta) {
         if value.len() > self.name.short_string_max() {
             return self.put_long_with_meta(LongString::from_bytes(value), meta);
         }
@@ -117,11 +117,14 @@ impl KeyCursor<'_> {
 
     /// Sets the key's string value and expiry. Takes constant time unless the string is short.
     pub fn put_long_string(&mut self, string: LongString, expiry: u64) {
-        self.put_long_with_meta(string, Meta { version: self.tables.context.version, expiry });
+        self.put_long_with_meta(
+            string,
+            KeyMeta { version: self.tables.log_context.version, expiry },
+        );
     }
 
     #[inline(never)]
-    fn put_long_with_meta(&mut self, string: LongString, meta: Meta) {
+    fn put_long_with_meta(&mut self, string: LongString, meta: KeyMeta) {
         if string.len() <= self.name.short_string_max() {
             return self.put_with_meta(&StrRef::Long(&string).bytes(), meta);
         }
@@ -130,8 +133,8 @@ impl KeyCursor<'_> {
     }
 
     /// Loads a value from a record of a snapshot or slot transfer.
-    pub fn load_encoded(&mut self, format: Format, value: &[u8], meta: Meta) {
-        if format == Format::String {
+    pub fn load_encoded(&mut self, format: ValueFormat, value: &[u8], meta: KeyMeta) {
+        if format == ValueFormat::String {
             return self.put_with_meta(value, meta);
         }
         let lazy_free = self.tables.discarded_tables.lazy_free();
@@ -149,10 +152,13 @@ impl KeyCursor<'_> {
 
     /// Sets the key to a collection. An empty one removes it.
     pub fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
-        self.store_collection(collection, Meta { version: self.tables.context.version, expiry });
+        self.store_collection(
+            collection,
+            KeyMeta { version: self.tables.log_context.version, expiry },
+        );
     }
 
-    fn store_collection(&mut self, collection: Collection<'_>, meta: Meta) {
+    fn store_collection(&mut self, collection: Collection<'_>, meta: KeyMeta) {
         if collection.is_empty() {
             return self.remove();
         }
@@ -166,7 +172,7 @@ impl KeyCursor<'_> {
         if let Some(small) = entry.collection().filter(|_| entry.as_large().is_none()) {
             return self.put_collection(small.into_owned(), expiry);
         }
-        let meta = Meta { version: self.tables.context.version, expiry };
+        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
         self.record_undo(|entry| UndoOp::MetaChanged(entry.meta()));
         self.change_and_rehash(|entry| entry.set_meta(meta));
     }
@@ -176,7 +182,7 @@ impl KeyCursor<'_> {
         let existing = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = existing.map(Entry::meta).unwrap_or_default();
         if existing.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
-            meta.version = self.tables.context.version;
+            meta.version = self.tables.log_context.version;
         }
         if existing.and_then(Entry::as_large).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
@@ -234,7 +240,7 @@ impl KeyCursor<'_> {
     fn modify_or_create(&mut self, rewrite: impl FnOnce(&mut Entry)) {
         let is_new = self.position.is_none();
         if is_new {
-            self.insert(&[], Meta::default());
+            self.insert(&[], KeyMeta::default());
         }
         self.record_undo(|entry| UndoOp::Replaced(entry.clone()));
         let mut was_stream = false;
@@ -244,7 +250,7 @@ impl KeyCursor<'_> {
         });
         // Creating the entry and setting its value count as one change for keyspace events.
         if is_new
-            && !self.name.is_record
+            && !self.name.is_internal
             && let Some(changes) = &mut self.tables.event_recorder.key_changes
         {
             changes.pop();
@@ -287,12 +293,12 @@ impl KeyCursor<'_> {
 
     /// Appends `tail` to the value and keeps the expiry. An absent key counts as empty.
     pub fn append(&mut self, tail: &[u8]) {
-        let (version, old_len) = (self.tables.context.version, self.string_len());
+        let (version, old_len) = (self.tables.log_context.version, self.string_len());
         if self.needs_long_string(old_len + tail.len()) {
             return self.write_long_string(old_len, tail);
         }
         if self.position.is_none() {
-            return self.insert(tail, Meta { version, expiry: 0 });
+            return self.insert(tail, KeyMeta { version, expiry: 0 });
         }
         meter::charge_bytes(CHANGE_CPU_COST, tail.len());
         self.record_undo(|it| UndoOp::Appended { length: old_len, version: it.meta().version });
@@ -317,7 +323,7 @@ impl KeyCursor<'_> {
         if end > old_len || self.position.is_none() {
             self.append(&vec![0; end.saturating_sub(old_len)]);
         }
-        let version = self.tables.context.version;
+        let version = self.tables.log_context.version;
         meter::charge_bytes(CHANGE_CPU_COST, 2 * bytes.len());
         self.record_undo(|entry| {
             let bytes = entry.value()[at..end].into();
@@ -358,7 +364,8 @@ impl KeyCursor<'_> {
             string.write_at(at, bytes);
             return self.put_long_string(string, self.expiry());
         }
-        let (version, length, end) = (self.tables.context.version, text.len(), at + bytes.len());
+        let (version, length, end) =
+            (self.tables.log_context.version, text.len(), at + bytes.len());
         meter::charge(CHANGE_CPU_COST);
         if end >= length {
             self.record_undo(|entry| UndoOp::Appended { length, version: entry.meta().version });
@@ -382,7 +389,7 @@ impl KeyCursor<'_> {
             self.record_event(FIELDS_EXPIRED_EVENT);
             self.record_event(DEL_EVENT);
         } else {
-            self.tables.expired_count += u64::from(!self.name.is_record);
+            self.tables.expired_count += u64::from(!self.name.is_internal);
             self.record_event((b'x', "expired"));
         }
         // Do not attribute this removal to the command that happened to find the expired key.
@@ -416,7 +423,7 @@ impl KeyCursor<'_> {
         sums.bytes = sums.bytes - cost;
         sums.content_hash = sums.content_hash.wrapping_sub(hash);
         let (records, marks) =
-            (u32::from(self.name.is_record), u32::from(self.name.is_transient()));
+            (u32::from(self.name.is_internal), u32::from(self.name.is_transient()));
         sums.record_count -= records;
         sums.transient_count -= marks;
         let last = table.len();
@@ -430,10 +437,10 @@ impl KeyCursor<'_> {
             tracker.get_mut().remove(self.slot, position, last);
         }
         self.notify_change(false);
-        if !self.name.is_record {
+        if !self.name.is_internal {
             let slot_index = self.slot.position() % PAGE_SLOTS;
             self.tables.page_mut(self.slot).removal_versions[slot_index] =
-                self.tables.context.version;
+                self.tables.log_context.version;
         }
         self.tables.entry_count -= 1;
         self.tables.record_count -= u64::from(records);
@@ -441,19 +448,19 @@ impl KeyCursor<'_> {
         self.tables.memory_bytes = self.tables.memory_bytes - cost;
         self.update_breakdown((cost.actual, deadlines.expiry), (0, 0));
         self.tables.v3_memory_bytes -= v3_bytes;
-        self.tables.replace_hash(hash, 0);
+        self.tables.update_content_hash(hash, 0);
         self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
-        self.tables.index_ttl(self.slot, self.name.is_record, [deadlines, Deadlines::default()]);
+        self.tables.index_ttl(self.slot, self.name.is_internal, [deadlines, Deadlines::default()]);
     }
 
     /// Records the change for keyspace events and cache invalidation. Unserved slots need no invalidation.
     #[inline]
     fn notify_change(&mut self, is_new: bool) {
-        if self.tables.event_recorder.key_changes.is_some() && !self.name.is_record {
+        if self.tables.event_recorder.key_changes.is_some() && !self.name.is_internal {
             self.push_key_change(is_new);
         }
         if let Some(changes) = &mut self.tables.key_changes
-            && !self.name.is_record
+            && !self.name.is_internal
             && self.tables.ownership.serves(self.slot)
         {
             changes.add_key(self.name.key);
@@ -469,7 +476,7 @@ impl KeyCursor<'_> {
         changes.push(KeyChange { database, key, is_new, is_removed });
     }
 
-    /// Records a stream's removal if the slot has transient records, which may belong to clients blocked on the stream.
+    /// Records a stream's removal if clients may be blocked on it, that is, if its slot has any transient records.
     #[cold]
     fn record_removed_stream(&mut self) {
         if self.tables.slot_totals(self.slot).0.transient_count > 0 {
@@ -480,7 +487,7 @@ impl KeyCursor<'_> {
 
     /// Records a keyspace event of this key.
     pub fn record_event(&mut self, label: EventType) {
-        if self.tables.event_recorder.records_key_events() && !self.name.is_record {
+        if self.tables.event_recorder.records_key_events() && !self.name.is_internal {
             self.tables.event_recorder.add_key_event(label, self.database(), self.name.key);
         }
     }
@@ -496,8 +503,8 @@ impl KeyCursor<'_> {
         self.entry().map_or(0, Entry::expiry)
     }
 
-    /// Runs `change` on the entry and updates all totals and indexes. `change` returns the entry's cost, affected hash
-    /// part and deadlines, both before and after.
+    /// Runs `change` on the entry and updates all totals and indexes. `change` returns the entry's memory use, the hash
+    /// of its changed part and its expiry times, both before and after.
     #[inline]
     fn apply_change(
         &mut self,
@@ -513,23 +520,23 @@ impl KeyCursor<'_> {
         self.tables.memory_bytes = self.tables.memory_bytes - old_cost.bytes + cost.bytes;
         self.update_breakdown((old_cost.bytes.actual, old.expiry), (cost.bytes.actual, new.expiry));
         self.tables.v3_memory_bytes += cost.v3_bytes - old_cost.v3_bytes;
-        self.tables.replace_hash(old_hash, hash);
+        self.tables.update_content_hash(old_hash, hash);
         self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
-        self.tables.index_ttl(self.slot, self.name.is_record, [old, new]);
+        self.tables.index_ttl(self.slot, self.name.is_internal, [old, new]);
     }
 
     /// Updates the memory totals of internal records and expiring keys. `old` and `new` are the entry's size and expiry.
     #[inline]
     fn update_breakdown(&mut self, old: (u64, u64), new: (u64, u64)) {
-        if self.name.is_record || old.1 | new.1 != 0 {
-            let parts = |(cost, expiry)| CategoryBytes::new(self.name.is_record, cost, expiry);
-            self.tables.breakdown.replace(self.slot, parts(old), parts(new));
+        if self.name.is_internal || old.1 | new.1 != 0 {
+            let parts = |(cost, expiry)| BytesByCategory::new(self.name.is_internal, cost, expiry);
+            self.tables.breakdown.update_slot(self.slot, parts(old), parts(new));
         }
     }
 
-    fn insert(&mut self, value: &[u8], meta: Meta) {
+    fn insert(&mut self, value: &[u8], meta: KeyMeta) {
         let mut table = self.tables.table_mut(self.slot);
-        if table.totals().transient_count > 0 && !self.name.is_record {
+        if table.totals().transient_count > 0 && !self.name.is_internal {
             self.tables.remove_watch_mark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
@@ -539,7 +546,7 @@ impl KeyCursor<'_> {
         let (EntryMemory { bytes: cost, v3_bytes }, hash, deadlines) =
             summarize_entry(entry, self.hash);
         let (records, marks) =
-            (u32::from(self.name.is_record), u32::from(self.name.is_transient()));
+            (u32::from(self.name.is_internal), u32::from(self.name.is_transient()));
         self.position = Some(position);
         let sums = table.totals_mut();
         sums.bytes = sums.bytes + cost;
@@ -550,7 +557,7 @@ impl KeyCursor<'_> {
             self.tables.journal.add((self.slot, position), before, UndoOp::Inserted);
         }
         if let Some(tracker) = &mut self.tables.usage_tracker {
-            tracker.get_mut().insert(self.slot, position, self.tables.context.now_ms);
+            tracker.get_mut().insert(self.slot, position, self.tables.log_context.now_ms);
         }
         self.notify_change(true);
         self.tables.entry_count += 1;
@@ -559,9 +566,9 @@ impl KeyCursor<'_> {
         self.tables.memory_bytes = self.tables.memory_bytes + cost;
         self.update_breakdown((0, 0), (cost.actual, deadlines.expiry));
         self.tables.v3_memory_bytes += v3_bytes;
-        self.tables.replace_hash(0, hash);
+        self.tables.update_content_hash(0, hash);
         self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
-        self.tables.index_ttl(self.slot, self.name.is_record, [Deadlines::default(), deadlines]);
+        self.tables.index_ttl(self.slot, self.name.is_internal, [Deadlines::default(), deadlines]);
     }
 }
 
@@ -581,14 +588,15 @@ impl EntryMemory {
     }
 }
 
-/// Summarizes an entry. The branch lets the compiler omit all shared-value handling from the common path.
+/// Returns an entry's memory use, hash and expiry times. The branch lets the compiler omit the handling of large values
+/// from the common path.
 #[inline]
 fn summarize_entry(entry: &Entry, hash: u64) -> EntrySummary {
-    if entry.is_large() { summarize_shared(entry, hash) } else { summarize_inline(entry, hash) }
+    if entry.is_large() { summarize_big_value(entry, hash) } else { summarize_inline(entry, hash) }
 }
 
 #[inline(never)]
-fn summarize_shared(entry: &Entry, hash: u64) -> EntrySummary {
+fn summarize_big_value(entry: &Entry, hash: u64) -> EntrySummary {
     summarize_inline(entry, hash)
 }
 

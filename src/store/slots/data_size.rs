@@ -5,7 +5,7 @@
 use sunstar_base::Slot;
 use sunstar_base::eviction::Policy;
 
-use super::breakdown::CategoryBytes;
+use super::breakdown::BytesByCategory;
 use super::tables::SlotTables;
 use crate::table::{Table, entry_cost};
 
@@ -61,7 +61,7 @@ impl SlotTables {
     pub fn data_size(&self) -> DataSize {
         let mut data = self.total_data();
         for (slot, _) in self.ownership.migrating_slots_from(Slot::default()) {
-            let CategoryBytes { internal_records, expiring_keys } = self.breakdown.of_slot(slot);
+            let BytesByCategory { internal_records, expiring_keys } = self.breakdown.of_slot(slot);
             data.bytes -= self.slot_totals(slot).0.bytes.actual - internal_records;
             data.expiring_bytes -= expiring_keys;
         }
@@ -71,7 +71,7 @@ impl SlotTables {
     /// Returns the size of the user data in all slots, in O(1). Commands change it by as much as [`Self::data_size`].
     #[inline]
     pub const fn total_data(&self) -> DataSize {
-        let CategoryBytes { internal_records, expiring_keys: expiring_bytes } =
+        let BytesByCategory { internal_records, expiring_keys: expiring_bytes } =
             self.breakdown.total();
         DataSize { bytes: self.memory_bytes.actual - internal_records, expiring_bytes }
     }
@@ -82,7 +82,7 @@ impl SlotTables {
         let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_record());
         keys.fold(DataSize::default(), |sum, entry| DataSize {
             bytes: sum.bytes + entry_cost(entry).actual,
-            expiring_bytes: sum.expiring_bytes + CategoryBytes::of(entry).expiring_keys,
+            expiring_bytes: sum.expiring_bytes + BytesByCategory::of(entry).expiring_keys,
         })
     }
 }

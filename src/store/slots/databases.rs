@@ -10,14 +10,14 @@ use crate::table::{Entry, Location, Name};
 impl SlotTables {
     /// Returns the slot's mapping from client-visible to stored database numbers.
     pub fn database_map(&self, slot: Slot) -> DatabaseMap {
-        let table = self.table(slot).filter(|_| self.databases.swapped_slots > 0);
+        let table = self.table(slot).filter(|_| self.databases.swapdb_slot_count > 0);
         table.map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
 
     /// Translates a client-visible key name into its stored location and name, taking `SWAPDB` into account.
     #[inline]
     pub(super) fn stored_location<'a>(&self, at: Location, name: Name<'a>) -> (Location, Name<'a>) {
-        if self.databases.swapped_slots == 0 || name.is_record {
+        if self.databases.swapdb_slot_count == 0 || name.is_internal {
             return (at, name);
         }
         let name = self.stored_name(at.slot, name);
@@ -36,8 +36,8 @@ impl SlotTables {
         slot: Slot,
         key: &[u8],
     ) -> impl Iterator<Item = (u8, &'a Entry)> {
-        let is_plain =
-            self.databases.swapped_slots == 0 && !self.databases.sizes_by_slot.contains_key(&slot);
+        let is_plain = self.databases.swapdb_slot_count == 0
+            && !self.databases.sizes_by_slot.contains_key(&slot);
         (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
             let name = Name { database, ..Name::of_key(key) };
             Some((database, self.stored_entry_at(Location { slot, hash: name.hash() }, name)?))
@@ -56,7 +56,7 @@ impl SlotTables {
 
     /// Adds the key counts of all databases except 0 to `totals`. Visits every slot if those databases are in use.
     pub fn add_database_sizes(&self, totals: &mut [DatabaseSize; DATABASES as usize]) {
-        if self.databases.sizes_by_slot.is_empty() && self.databases.swapped_slots == 0 {
+        if self.databases.sizes_by_slot.is_empty() && self.databases.swapdb_slot_count == 0 {
             return;
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {

@@ -17,19 +17,19 @@ use std::collections::VecDeque;
 use sunstar_meter as meter;
 
 use crate::table::Table;
-use crate::tree::{LazyFree, LazyFreeQueue};
+use crate::tree::{LazyFreeHandle, LazyFreeQueue};
 
 pub(crate) const EAGER_FREE_KEYS_MAX: usize = 1_024;
 
-/// The metered cost of freeing a tree node or a key. Creating one costs several times as much.
+/// The CPU cost charged for freeing a tree node or a key. Creating one costs several times as much.
 const FREE_CPU_COST: u64 = 8;
 
 #[derive(Default)]
 pub(crate) struct DiscardedTables {
     tables: VecDeque<Table>,
-    /// The lazy-free queue of this state's large collections, and the queues taken over by `append`.
-    queue: LazyFreeQueue,
-    inherited_queues: Vec<LazyFreeQueue>,
+    /// The tree nodes of large collections that are waiting to be freed, and the queues taken over by `append`.
+    lazy_free_queue: LazyFreeQueue,
+    inherited_free_queues: Vec<LazyFreeQueue>,
 }
 
 impl DiscardedTables {
@@ -47,20 +47,22 @@ impl DiscardedTables {
         }
     }
 
-    /// Takes over everything that `other` still has to free.
+    /// Moves the tables and tree nodes that `other` has not freed yet into this queue.
     pub(crate) fn append(&mut self, mut other: Self) {
         self.tables.append(&mut other.tables);
-        self.inherited_queues.extend(other.inherited_queues.into_iter().chain([other.queue]));
-        self.inherited_queues.retain(LazyFreeQueue::is_in_use);
+        self.inherited_free_queues
+            .extend(other.inherited_free_queues.into_iter().chain([other.lazy_free_queue]));
+        self.inherited_free_queues.retain(LazyFreeQueue::is_in_use);
     }
 
     /// Returns the handle through which large collections queue their nodes for freeing.
-    pub(crate) fn lazy_free(&self) -> LazyFree {
-        self.queue.lazy_free()
+    pub(crate) fn lazy_free(&self) -> LazyFreeHandle {
+        self.lazy_free_queue.lazy_free()
     }
 
     pub(crate) fn subtree_count(&self) -> usize {
-        self.queue.len() + self.inherited_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
+        self.lazy_free_queue.len()
+            + self.inherited_free_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -84,26 +86,29 @@ impl DiscardedTables {
                 break;
             }
         }
-        let has_nodes =
-            self.inherited_queues.iter().chain([&self.queue]).any(|it| it.free(keys_max));
+        let has_nodes = self
+            .inherited_free_queues
+            .iter()
+            .chain([&self.lazy_free_queue])
+            .any(|it| it.free(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 
-    /// Frees queued memory in proportion to the current call's work, so that freeing outpaces allocation.
+    /// Frees queued memory in proportion to the running command's CPU cost, so that freeing outpaces allocation.
     #[inline]
-    pub(crate) fn free_proportionally(&mut self) {
-        if self.queue.len() > 0 || !self.tables.is_empty() {
+    pub(crate) fn free_by_cpu_used(&mut self) {
+        if self.lazy_free_queue.len() > 0 || !self.tables.is_empty() {
             self.free_in_slices(meter::used() / FREE_CPU_COST);
         }
     }
 
-    /// Frees up to `count` keys and nodes. Checks only the first table, since a snapshot may pin all of them.
+    /// Frees up to `count` keys and tree nodes. Tries only the first queued table, since a snapshot may share them all.
     #[cold]
     fn free_in_slices(&mut self, count: u64) {
         let mut left = usize::try_from(count).unwrap_or(usize::MAX);
         while left > 0 {
             let step = left.min(EAGER_FREE_KEYS_MAX);
-            let has_nodes = self.queue.free(step);
+            let has_nodes = self.lazy_free_queue.free(step);
             let table = self.tables.front_mut().filter(|table| !table.is_shared());
             let has_keys = table.map(|it| it.truncate(it.len().saturating_sub(step))).is_some();
             self.tables.pop_front_if(|table| table.len() == 0);
@@ -121,12 +126,12 @@ impl DiscardedTables {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Meta, Name};
+    use crate::table::{KeyMeta, Name};
 
     fn table_with_keys(keys: usize) -> Table {
         let mut table = Table::new();
         (0..keys).for_each(|key| {
-            table.push(Name::of_key(&key.to_le_bytes()), b"v", Meta::default());
+            table.push(Name::of_key(&key.to_le_bytes()), b"v", KeyMeta::default());
         });
         table
     }

@@ -10,11 +10,11 @@ use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
 use super::tables::SlotTables;
-use super::usage::{Usage, UsageTracker};
+use super::usage::{AccessStat, UsageTracker};
 use crate::encoding::content_hash;
 use crate::table::{Entry, Location, Name, entry_cost};
 
-/// The minimum sample size, even for one victim. Redis keeps a pool of earlier samples for the same purpose.
+/// The fewest keys sampled for an eviction, even of one key. Redis instead keeps a pool of earlier samples.
 const SAMPLES_MIN: usize = 16;
 
 /// The cost of recounting the keys of all slots, expressed as a number of eviction samples.
@@ -23,13 +23,13 @@ const RECOUNT_COST_IN_SAMPLES: u64 = 16_384;
 /// The number of random positions tried in a slot before falling back to its expiry index.
 const RANDOM_PICK_TRIES: usize = 4;
 
-/// The factor by which sampling is extended when too few keys are cold enough.
+/// How many times more keys than usual may be sampled when too few of the samples qualify for eviction.
 const OVERSAMPLING_FACTOR: usize = 16;
 
 /// The number of low bits of an eviction rank that break ties.
 const TIE_BREAK_BITS: u32 = 16;
 
-/// The lowest eviction rank of a key that is not protected.
+/// The lowest eviction priority of an unprotected key. Protected keys rank lower, so they are evicted last.
 pub const EVICTION_RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
 
 /// The goal and limits of one eviction round.
@@ -37,7 +37,7 @@ pub const EVICTION_RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
 pub struct EvictionGoal {
     /// The approximate number of bytes to free.
     pub bytes: u64,
-    /// Only keys at least as cold as this eviction rank are evicted.
+    /// The minimum eviction priority (*rank*) that a key needs in order to be evicted. Higher ranks go first.
     pub rank_min: u64,
     /// The maximum number of keys to evict.
     pub keys_max: usize,
@@ -45,13 +45,13 @@ pub struct EvictionGoal {
 
 struct SampledKey<'a> {
     rank: u64,
-    /// A finer coldness score that orders this group's keys of equal rank.
+    /// A more precise eviction score, which breaks ties between this group's keys of equal `rank`.
     coldness: u64,
     location: (Slot, usize),
     entry: &'a Entry,
 }
 
-type UnlockedFilter<'a> = &'a dyn Fn(Slot, &[u8]) -> bool;
+type IsKeyUnlockedFn<'a> = &'a dyn Fn(Slot, &[u8]) -> bool;
 
 /// A key that is to be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub struct Victim<'a> {
 /// Access tracking for LRU and LFU.
 impl SlotTables {
     /// Tracks key accesses from log time `now_ms` for the given policy and term. `None` disables tracking.
-    pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now_ms: u64) {
+    pub fn set_eviction_policy(&mut self, rule: Option<(Eviction, Term)>, now_ms: u64) {
         self.usage_tracker = rule.map(|(rule, term)| {
             let kept =
                 self.usage_tracker.take().filter(|tracker| tracker.borrow().is_compatible(rule));
@@ -80,7 +80,7 @@ impl SlotTables {
         });
     }
 
-    /// Returns the policy and term passed to `set_eviction`.
+    /// Returns the eviction policy and the Raft term for which key accesses are tracked, if eviction is enabled.
     #[inline]
     pub fn eviction_config(&self) -> Option<(Eviction, Term)> {
         let tracker = self.usage_tracker.as_ref()?.borrow();
@@ -97,7 +97,7 @@ impl SlotTables {
     #[inline]
     pub fn touch(&self, at: Location, name: Name<'_>) {
         if self.tracks_usage() {
-            self.with_usage(at, name, |tracker, position, now_ms| {
+            self.with_usage_tracker(at, name, |tracker, position, now_ms| {
                 tracker.touch(at.slot, position, now_ms);
                 if self.journal.is_open() {
                     let stored_hash = self.stored_location(at, name).0.hash;
@@ -108,21 +108,21 @@ impl SlotTables {
     }
 
     /// Returns a key's idle time or access frequency, if it is tracked.
-    pub fn key_usage(&self, at: Location, name: Name<'_>) -> Option<Usage> {
-        self.with_usage(at, name, |tracker, position, now_ms| {
+    pub fn key_usage(&self, at: Location, name: Name<'_>) -> Option<AccessStat> {
+        self.with_usage_tracker(at, name, |tracker, position, now_ms| {
             tracker.get(at.slot, position, now_ms)
         })
     }
 
     /// Sets a key's idle time or access frequency to a value observed elsewhere.
-    pub fn set_key_usage(&self, at: Location, name: Name<'_>, known: Usage) {
-        self.with_usage(at, name, |tracker, position, now_ms| {
+    pub fn set_key_usage(&self, at: Location, name: Name<'_>, known: AccessStat) {
+        self.with_usage_tracker(at, name, |tracker, position, now_ms| {
             tracker.set(at.slot, position, known, now_ms);
         });
     }
 
     #[inline(never)]
-    fn with_usage<T>(
+    fn with_usage_tracker<T>(
         &self,
         at: Location,
         name: Name<'_>,
@@ -137,11 +137,11 @@ impl SlotTables {
 /// Choosing and removing eviction victims.
 impl SlotTables {
     /// Returns the eviction rank and memory cost of up to `count` random evictable keys, at log time `now_ms`.
-    pub fn sample_ranks(
+    pub fn sample_eviction_ranks(
         &self,
         count: usize,
         now_ms: u64,
-        is_open: UnlockedFilter<'_>,
+        is_open: IsKeyUnlockedFn<'_>,
     ) -> Vec<(u64, u64)> {
         let Some(mut tracker) = self.begin_sampling() else { return Vec::new() };
         let mut drawn = (0..count * OVERSAMPLING_FACTOR)
@@ -161,12 +161,12 @@ impl SlotTables {
         &self,
         EvictionGoal { bytes, rank_min, keys_max }: EvictionGoal,
         now_ms: u64,
-        is_open: UnlockedFilter<'_>,
+        is_open: IsKeyUnlockedFn<'_>,
     ) -> Vec<(Victim<'_>, u64)> {
         let Some(mut tracker) = self.begin_sampling() else { return Vec::new() };
         let is_random = tracker.config.policy.order == Order::Random;
         let each = if is_random { 1 } else { tracker.config.samples as usize };
-        let (mut samples, mut sampled) = (Vec::new(), 0_usize);
+        let (mut samples, mut key_count) = (Vec::new(), 0_usize);
         let (mut sampled_bytes, mut cold_bytes, mut enough_at) = (0, 0, None);
         for tried in 0..(keys_max * each).max(SAMPLES_MIN) {
             if tried >= SAMPLES_MIN && sampled_bytes / each as u64 >= bytes {
@@ -185,7 +185,7 @@ impl SlotTables {
             if sample.rank >= EVICTION_RANK_MIN || rank_min < EVICTION_RANK_MIN {
                 sampled_bytes += entry_cost(sample.entry).actual;
             }
-            sampled += 1;
+            key_count += 1;
             if sample.rank >> TIE_BREAK_BITS >= rank_min >> TIE_BREAK_BITS {
                 cold_bytes += entry_cost(sample.entry).actual;
                 samples.push(sample);
@@ -194,7 +194,7 @@ impl SlotTables {
         let cold = samples.len();
         sort_coldest_first(&mut samples);
         // In a small group the sample contains duplicates, so scale the victim count to the distinct keys.
-        let count = (sampled * samples.len() / cold.max(1)).div_ceil(each);
+        let count = (key_count * samples.len() / cold.max(1)).div_ceil(each);
         let (mut victims, mut freed) = (Vec::new(), 0);
         for SampledKey { entry, .. } in samples.into_iter().take(count) {
             if freed >= bytes {
@@ -212,7 +212,7 @@ impl SlotTables {
         let mut tracker = self.usage_tracker.as_deref()?.borrow_mut();
         if tracker.samples_left == 0 {
             tracker.slot_weights = self.slot_weights(tracker.config.policy.is_volatile);
-            // Refresh the weights before too many keys are replaced, because newly non-empty slots are not sampled.
+            // Recount each slot's keys before too many are replaced, as slots that were last counted empty are not sampled.
             tracker.samples_left =
                 tracker.slot_weights.last().map_or(0, |it| RECOUNT_COST_IN_SAMPLES.min(it.0 / 2));
         }
@@ -223,7 +223,7 @@ impl SlotTables {
         &self,
         tracker: &mut UsageTracker,
         now_ms: u64,
-        is_open: UnlockedFilter<'_>,
+        is_open: IsKeyUnlockedFn<'_>,
     ) -> Option<SampledKey<'_>> {
         const COLDNESS_LEVEL_MAX: u64 = u64::MAX >> TIE_BREAK_BITS;
         let (slot, position, entry) =
@@ -260,16 +260,17 @@ impl SlotTables {
             tracker.slot_weights[tracker.slot_weights.partition_point(|&(end, _)| end <= drawn)];
         let is_evictable =
             |entry: &Entry| !entry.is_record() && (!is_volatile || entry.expiry() != 0);
-        let found = self.table(slot).filter(|table| table.len() > 0 && self.serves(slot)).and_then(
-            |table| {
+        let found = self
+            .table(slot)
+            .filter(|table| table.len() > 0 && self.serves_slot(slot))
+            .and_then(|table| {
                 let at = |position| {
                     Some((slot, position, table.entry(position).filter(|it| is_evictable(it))?))
                 };
                 let tried = (0..RANDOM_PICK_TRIES)
                     .find_map(|_| at(tracker.next_random() as usize % table.len()));
-                tried.or_else(|| at(table.random_expiring(tracker.next_random())?))
-            },
-        );
+                tried.or_else(|| at(table.random_expiring_entry(tracker.next_random())?))
+            });
         // Finding no key suggests that the per-slot sampling weights are stale, so refresh them sooner.
         tracker.samples_left =
             tracker.samples_left.saturating_sub(if found.is_some() { 1 } else { 8 });

@@ -24,7 +24,7 @@ impl SlotTables {
     #[inline]
     fn deadline_has_passed(&self, slot: Slot, deadline: u64) -> bool {
         let due = self.offsets().log_time(slot, deadline);
-        if due <= self.context.now_ms {
+        if due <= self.log_context.now_ms {
             return true;
         }
         let has_passed =
@@ -35,8 +35,8 @@ impl SlotTables {
         has_passed
     }
 
-    /// Returns `hash` with its expired fields hidden, recording fields that expired only by the read's clock. If
-    /// `names` is given, only those fields are checked, so other fields do not make the read wait for the log.
+    /// Returns `hash` with its expired fields hidden. If a field has expired by the read's time but not yet by log
+    /// time, the read must wait for the log. Passing `names` limits that check to the named fields.
     #[cold]
     pub fn hide_expired_fields<'a>(
         &self,
@@ -45,14 +45,14 @@ impl SlotTables {
         names: Option<&[&[u8]]>,
     ) -> Collection<'a> {
         if let Some(timed) =
-            hash.as_expiring_hash().filter(|_| self.read_time_ms() > self.context.now_ms)
+            hash.as_expiring_hash().filter(|_| self.read_time_ms() > self.log_context.now_ms)
         {
             let meet = |deadline| _ = deadline != 0 && self.deadline_has_passed(slot, deadline);
             match names {
                 Some(names) => {
                     names.iter().filter_map(|it| timed.field(it)).for_each(|it| meet(it.deadline));
                 }
-                None => meet(timed.deadlines_around(self.now_ms(slot))[0].unwrap_or(0)),
+                None => meet(timed.last_and_next_expiry(self.now_ms(slot))[0].unwrap_or(0)),
             }
         }
         hash.hide_expired_at(self.slot_log_time_ms(slot))
@@ -65,10 +65,10 @@ impl SlotTables {
     }
 
     /// Returns the latest passed and the earliest future deadline of an entry and its fields.
-    pub fn deadlines_around(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
+    pub fn last_and_next_expiry(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
         let now_ms = self.slot_log_time_ms(slot);
         let [last, next] =
-            entry.expiring_hash().map_or([None; 2], |it| it.deadlines_around(now_ms));
+            entry.expiring_hash().map_or([None; 2], |it| it.last_and_next_expiry(now_ms));
         match entry.expiry() {
             0 => [last, next],
             expiry if expiry <= now_ms => [last.max(Some(expiry)), next],
@@ -76,7 +76,7 @@ impl SlotTables {
         }
     }
 
-    /// Returns whether a user key or one of its fields has expired but is not yet removed. A read uses its own clock.
+    /// Returns whether a user key or one of its fields has expired but is not yet removed. A read uses its own time.
     pub fn has_expired_data(&self, slot: Slot, name: Name<'_>) -> bool {
         self.entry_if_may_expire(slot, name).is_some_and(|entry| {
             let deadlines = [entry.expiry(), entry.first_field_deadline()];
@@ -90,9 +90,9 @@ impl SlotTables {
         self.expiries.has_deadline_in(slot).then(stored).flatten()
     }
 
-    /// Returns the slot's clock according to log time, ignoring the current read's clock.
+    /// Returns the slot's time as of the latest log entry's timestamp, even if the running read uses a later time.
     pub(super) fn slot_log_time_ms(&self, slot: Slot) -> u64 {
-        self.context.now_ms.saturating_add_signed(self.offsets().get(slot))
+        self.log_context.now_ms.saturating_add_signed(self.offsets().get(slot))
     }
 }
 
@@ -108,18 +108,21 @@ impl SlotTables {
     /// Frozen and arriving slots are skipped, because they must match the other group's copy.
     #[inline]
     pub fn remove_expired(&mut self, keys_max: usize) {
-        if self.expiries.is_any_due(self.context.now_ms) {
+        if self.expiries.has_due_expiry(self.log_context.now_ms) {
             self.remove_oldest_expired(keys_max);
         }
     }
 
     fn remove_oldest_expired(&mut self, mut keys_max: usize) {
         while keys_max > 0 {
-            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.context.now_ms);
+            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.log_context.now_ms);
             let Some((_, slot, row)) = first else { return };
             let row = row.or_else(|| self.table(slot)?.first_expiry()).expect("it has a first one");
-            let fields =
-                self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY));
+            let fields = self.remove_by_expiry_key(
+                slot,
+                row,
+                keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY),
+            );
             keys_max -= fields.div_ceil(FIELDS_PER_BUDGET_KEY).max(1);
         }
     }
@@ -129,10 +132,10 @@ impl SlotTables {
     fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryKey>)> {
         let mut first: Option<(u64, Slot, Option<ExpiryKey>)> = None;
         for (due, slot) in self.served_slot_deadlines() {
-            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.context.now_ms)) {
+            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.log_context.now_ms)) {
                 break;
             }
-            if due > self.context.now_ms
+            if due > self.log_context.now_ms
                 || self.locks.count(LockKind::Prepared) == 0
                 || is_planted(PlantedBug::HeldKeysExpire)
             {
@@ -164,15 +167,15 @@ impl SlotTables {
         self.expiries.first_deadlines().filter(move |&(_, slot)| is_open(slot))
     }
 
-    /// Removes the entries that match `row`. From a surviving hash, removes up to `fields_max` fields and returns the
-    /// count.
-    fn remove_expiring(&mut self, slot: Slot, row: ExpiryKey, fields_max: usize) -> usize {
+    /// Removes the expired keys with the deadline and name hash in `row`. If only some fields of a hash have expired,
+    /// removes up to `fields_max` of them and returns the count.
+    fn remove_by_expiry_key(&mut self, slot: Slot, row: ExpiryKey, fields_max: usize) -> usize {
         let ExpiryKey { deadline: due, hash } = row;
         while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, due)) {
-            let (Name { key, is_record, database }, is_gone) =
+            let (Name { key, is_internal, database }, is_gone) =
                 (entry.name(), self.is_expired(slot, entry));
             let key = key.to_vec();
-            let mut cursor = self.raw_cursor(slot, Name { key: &key, is_record, database });
+            let mut cursor = self.raw_cursor(slot, Name { key: &key, is_internal, database });
             if !is_gone {
                 return cursor.remove_expired_fields(fields_max);
             }

@@ -17,29 +17,29 @@ use std::mem;
 use sunstar_base::collections::{Map, Set};
 use sunstar_base::{Rules, Slot};
 
-use super::breakdown::CategoryBytes;
+use super::breakdown::BytesByCategory;
 use crate::allocation::MemoryCost;
-use crate::collection::{SavedItems, UndoLog};
+use crate::collection::{SavedItemKeys, UndoLog};
 use crate::effects::EventSavepoint;
 use crate::indexes::{DatabaseSizes, SlotExpiries};
-use crate::table::{Entry, Meta, Table, TableTotals, entry_cost};
+use crate::table::{Entry, KeyMeta, Table, TableTotals, entry_cost};
 
 /// The approximate memory overhead of an undo record, excluding the saved data.
-const RECORD_BYTES: u64 = 128;
+const UNDO_RECORD_OVERHEAD: u64 = 128;
 
-/// The capacity, in records, that the journal keeps between calls.
+/// The most undo records for which the journal keeps its allocation from one command to the next.
 const REUSED_CAPACITY_MAX: usize = 64;
 
-/// The undo records of the current call. Not part of the stored state, but identical on every replica.
+/// The undo records of the running command or script. Not persisted, but identical on every replica.
 #[derive(Default)]
-pub(super) struct Journal {
-    /// The totals to restore on undo. `None` while the journal is closed.
-    pub(super) baseline: Option<SavedTotals>,
+pub(super) struct UndoJournal {
+    /// The key counts, hash and memory use to restore on undo. `None` while no changes are being recorded.
+    pub(super) initial_totals: Option<SavedTotals>,
     pub(super) records: Vec<UndoRecord>,
     /// The slot and current position of each entry that is new or fully saved, and so needs no more undo records.
     pub(super) saved_entries: Set<(Slot, usize)>,
-    /// The already saved items of each partly saved large collection, by slot and position.
-    saved_items: Map<(Slot, usize), SavedItems>,
+    /// For each edited large collection, by slot and position, the elements whose old values are saved for undo.
+    saved_items: Map<(Slot, usize), SavedItemKeys>,
     /// A cleared collection undo log from an earlier call, reused to avoid allocations.
     pub(super) spare_undo_log: Option<Box<UndoLog>>,
     /// The memory estimate of the undo records, which depends only on their content.
@@ -48,12 +48,12 @@ pub(super) struct Journal {
     pub(super) rules: Rules,
 }
 
-/// The group's totals at the start of a call or at a savepoint.
+/// A group's key counts, content hash and memory use at the start of a command or at a savepoint, kept for undo.
 pub(super) struct SavedTotals {
     /// The entry count, content hash, internal record count, transient record count and expired key count.
     pub(super) totals: [u64; 5],
     pub(super) memory_bytes: MemoryCost,
-    pub(super) change_count: usize,
+    pub(super) key_change_count: usize,
     pub(super) event_savepoint: EventSavepoint,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct UndoRecord {
     pub(super) slot: Slot,
     pub(super) position: usize,
     pub(super) old_totals: TableTotals,
-    pub(super) step: UndoOp,
+    pub(super) operation: UndoOp,
 }
 
 /// One change to a slot, with the data needed to undo it.
@@ -69,7 +69,7 @@ pub(super) enum UndoOp {
     Inserted,
     Replaced(Entry),
     Removed(Entry),
-    MetaChanged(Meta),
+    MetaChanged(KeyMeta),
     Appended { length: usize, version: u64 },
     Overwritten { offset: usize, bytes: Box<[u8]>, version: u64 },
     Edited { undo_log: Box<UndoLog>, version: u64 },
@@ -81,13 +81,13 @@ pub(super) struct ClearedSlot {
     pub(super) table: Table,
     pub(super) expiries: SlotExpiries,
     pub(super) database_sizes: Option<Box<DatabaseSizes>>,
-    pub(super) breakdown: CategoryBytes,
+    pub(super) breakdown: BytesByCategory,
 }
 
-impl Journal {
+impl UndoJournal {
     #[inline]
     pub(super) const fn is_open(&self) -> bool {
-        self.baseline.is_some()
+        self.initial_totals.is_some()
     }
 
     #[inline]
@@ -103,7 +103,7 @@ impl Journal {
         UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_undo_log.take())
     }
 
-    /// Remembers the items that the undo log has saved, for the next edit of the same collection.
+    /// Remembers which elements' old values `log` has saved, so later edits of the collection need not save them again.
     #[inline]
     pub(super) fn end_undo_log(&mut self, location: (Slot, usize), log: &mut UndoLog) {
         let copied = log.take_saved_items();
@@ -112,7 +112,7 @@ impl Journal {
         }
     }
 
-    /// Forgets which entries are saved, so that later changes can be undone without the earlier records.
+    /// Forgets which keys already have undo records, so that later changes can be undone without those records.
     #[inline]
     pub(super) fn forget_saved_entries(&mut self) {
         self.saved_entries.clear();
@@ -126,9 +126,9 @@ impl Journal {
         &mut self,
         (slot, position): (Slot, usize),
         old_totals: TableTotals,
-        step: UndoOp,
+        operation: UndoOp,
     ) {
-        let saved_bytes = match &step {
+        let saved_bytes = match &operation {
             UndoOp::Replaced(entry) | UndoOp::Removed(entry) => entry_cost(entry).under(self.rules),
             UndoOp::Overwritten { bytes, .. } => bytes.len() as u64,
             UndoOp::Edited { undo_log, .. } => undo_log.bytes(),
@@ -138,11 +138,11 @@ impl Journal {
             | UndoOp::Appended { .. }
             | UndoOp::ClockOffset(_) => 0,
         };
-        self.bytes += RECORD_BYTES + saved_bytes;
-        if matches!(step, UndoOp::Inserted | UndoOp::Replaced(_)) {
+        self.bytes += UNDO_RECORD_OVERHEAD + saved_bytes;
+        if matches!(operation, UndoOp::Inserted | UndoOp::Replaced(_)) {
             self.saved_entries.insert((slot, position));
         }
-        self.records.push(UndoRecord { slot, position, old_totals, step });
+        self.records.push(UndoRecord { slot, position, old_totals, operation });
     }
 
     /// Records that `entry` was removed, and that the entry at `last` took its place.
@@ -161,16 +161,17 @@ impl Journal {
         if self.saved_entries.remove(&(slot, last)) {
             self.saved_entries.insert(location);
         }
-        let entry = if is_covered { Entry::new(entry.name(), &[], Meta::default()) } else { entry };
+        let entry =
+            if is_covered { Entry::new(entry.name(), &[], KeyMeta::default()) } else { entry };
         self.add(location, sums, UndoOp::Removed(entry));
     }
 
-    /// Stops recording, and returns the baseline and the undo records.
+    /// Stops recording changes. Returns the table totals from before the first change, and the undo records.
     pub(super) fn close(&mut self) -> (SavedTotals, Vec<UndoRecord>) {
         self.forget_saved_entries();
         self.saved_entries.shrink_to(REUSED_CAPACITY_MAX);
         self.bytes = 0;
-        (self.baseline.take().expect("a journal was begun"), mem::take(&mut self.records))
+        (self.initial_totals.take().expect("a journal was begun"), mem::take(&mut self.records))
     }
 
     pub(super) fn recycle_records(&mut self, mut records: Vec<UndoRecord>) {

@@ -43,7 +43,7 @@ impl SlotTables {
     #[inline]
     pub fn protect_written_keys(&self) {
         if let Some(uses) = &self.usage_tracker {
-            let LogContext { version, now_ms, .. } = self.context;
+            let LogContext { version, now_ms, .. } = self.log_context;
             uses.borrow_mut().protected_keys.record_write(version, self.total_data().bytes, now_ms);
         }
     }

@@ -10,7 +10,7 @@ pub struct LogContext {
     pub version: u64,
     /// The latest log timestamp, in milliseconds since the Unix epoch. Keys that expire at or before it are hidden.
     pub now_ms: u64,
-    /// The milliseconds to add to `now_ms` to get the wall-clock time.
+    /// The offset in milliseconds from `now_ms`, which comes from log entries' timestamps, to the wall-clock time.
     pub wall_offset_ms: i64,
     /// The cluster version rules of the current log entry.
     pub rules: Rules,
@@ -19,7 +19,7 @@ pub struct LogContext {
 }
 
 impl LogContext {
-    /// Returns whether the cluster version supports watch marks on absent keys.
+    /// Returns whether the cluster version lets `WATCH` detect that an absent key was created and deleted again.
     #[inline]
     pub const fn has_watch_marks(self) -> bool {
         self.rules.marks_absent_keys()
@@ -27,13 +27,13 @@ impl LogContext {
 
     /// Returns the maximum key length in bytes.
     #[inline]
-    pub const fn key_max(self) -> usize {
+    pub const fn key_len_max(self) -> usize {
         if self.rules.has_long_values() { LONG_KEY_MAX } else { KEY_MAX }
     }
 
     /// Returns the maximum length of a string or collection element in bytes.
     #[inline]
-    pub const fn value_max(self) -> usize {
+    pub const fn value_len_max(self) -> usize {
         if self.rules.has_long_values() { LONG_VALUE_MAX } else { VALUE_MAX }
     }
 }

@@ -33,25 +33,25 @@ pub enum SlotState {
         log_index: Index,
     },
     /// The slot is migrating into this group, and its data may be incomplete.
-    Arriving(Import),
+    Arriving(ImportProgress),
 }
 
 /// The progress of an incoming slot migration. [`SlotPieces`](crate::transfer::SlotPieces) describes the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Import {
+pub struct ImportProgress {
     /// The log index that started, and identifies, this migration. Chunks for another migration are rejected.
     pub id: Index,
-    /// The sequence number of the next expected chunk. It keeps counting across rounds.
+    /// The sequence number of the next expected chunk. It does not restart with each incremental copy of the slot.
     pub next: u64,
     /// The content hash that the slot must have after the current transfer round.
     pub hash: u64,
-    /// Whether the source slot was frozen when the current round was exported.
+    /// Whether the arriving copy is the final one, which the source exported after freezing the slot.
     pub is_final: bool,
-    /// Whether the current round's last chunk has arrived. Also true before the first round.
+    /// Whether all chunks of the current full or incremental copy have arrived. Also true before the first copy.
     pub round_done: bool,
 }
 
-impl Import {
+impl ImportProgress {
     /// Creates the state of a migration that has received nothing yet.
     pub const fn new(id: Index) -> Self {
         Self { id, next: 0, hash: 0, is_final: false, round_done: true }
@@ -175,7 +175,7 @@ pub fn hash_of_state(slot: Slot, state: SlotState) -> u64 {
         SlotState::Absent => return 0,
         SlotState::Served => [1, 0, 0, 0],
         SlotState::Frozen { log_index } => [2, log_index.0, 0, 0],
-        SlotState::Arriving(Import { id, next, hash, is_final, round_done }) => {
+        SlotState::Arriving(ImportProgress { id, next, hash, is_final, round_done }) => {
             let code = 3 | u64::from(is_final) << 8 | u64::from(round_done) << 9;
             [code, id.0, next, hash]
         }
@@ -194,18 +194,18 @@ mod tests {
     #[test]
     fn each_slot_has_one_state_and_the_hash_sees_them_all() {
         let mut ownership = Ownership::new(&[slot(0), slot(9)].into_iter().collect());
-        let import = Import::new(Index(4));
+        let import = ImportProgress::new(Index(4));
         let states = [
             SlotState::Absent,
             SlotState::Served,
             SlotState::Frozen { log_index: Index(4) },
             SlotState::Frozen { log_index: Index(5) },
             SlotState::Arriving(import),
-            SlotState::Arriving(Import { id: Index(5), ..import }),
-            SlotState::Arriving(Import { next: 1, ..import }),
-            SlotState::Arriving(Import { hash: 1, ..import }),
-            SlotState::Arriving(Import { is_final: true, ..import }),
-            SlotState::Arriving(Import { round_done: false, ..import }),
+            SlotState::Arriving(ImportProgress { id: Index(5), ..import }),
+            SlotState::Arriving(ImportProgress { next: 1, ..import }),
+            SlotState::Arriving(ImportProgress { hash: 1, ..import }),
+            SlotState::Arriving(ImportProgress { is_final: true, ..import }),
+            SlotState::Arriving(ImportProgress { round_done: false, ..import }),
         ];
         let mut seen = std::collections::BTreeSet::new();
         for number in [7, 16_383] {

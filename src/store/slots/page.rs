@@ -13,17 +13,17 @@ pub const PAGE_SLOTS: usize = 64;
 pub const PAGE_COUNT: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
 /// All pages of slot tables. A page that is `None` holds no keys.
-pub type Pages = Vec<Option<Rc<Page>>>;
+pub type Pages = Vec<Option<Rc<SlotPage>>>;
 
 /// The tables of 64 neighbouring slots; a missing one holds no keys.
 #[derive(Clone)]
-pub struct Page {
+pub struct SlotPage {
     pub(super) tables: [Option<Table>; PAGE_SLOTS],
     /// For each slot, the version of the last log entry that removed one of its keys. Not replicated.
     pub(super) removal_versions: [u64; PAGE_SLOTS],
 }
 
-impl Page {
+impl SlotPage {
     pub(super) const EMPTY: Self =
         Self { tables: [const { None }; PAGE_SLOTS], removal_versions: [0; PAGE_SLOTS] };
 

@@ -62,24 +62,26 @@ pub fn prefetch_calls<'c>(
     for (found, at) in found.iter_mut().zip(keys) {
         *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
-    load_words(&found, |(table, _)| table.len() ^ usize::from(table.totals().transient_count > 0));
+    prefetch_each(&found, |(table, _)| {
+        table.len() ^ usize::from(table.totals().transient_count > 0)
+    });
     if access == AccessKind::Write {
         black_box(keys.iter().fold(0, |sum, at| sum ^ tables.prefetch_slot_meta(at.slot)));
     }
-    load_words(&found, |(table, _)| table.prefetch_headers());
-    load_words(&found, |(table, hash)| table.prefetch_bucket(hash));
+    prefetch_each(&found, |(table, _)| table.prefetch_headers());
+    prefetch_each(&found, |(table, hash)| table.prefetch_bucket(hash));
     let positions =
         found.map(|it| it.and_then(|(table, hash)| Some((table, table.likely_position(hash)?))));
     let entries = positions.map(|it| it.and_then(|(table, position)| table.entry(position)));
-    load_words(&entries, Entry::prefetch);
+    prefetch_each(&entries, Entry::prefetch);
     if access == AccessKind::Write {
-        load_words(&positions, |(table, position)| table.prefetch_block_meta(position));
+        prefetch_each(&positions, |(table, position)| table.prefetch_block_meta(position));
     }
     load_cache_lines(&entries.map(|it| it.map(Entry::raw_bytes)));
 
     let large = entries.map(|it| it?.as_large());
     if large.iter().any(Option::is_some) {
-        load_words(&large, Large::len);
+        prefetch_each(&large, Large::len);
         load_cache_lines(&large.map(|it| it?.single_block_bytes()));
         prefetch_elements(&entries, access, call_at);
     }
@@ -147,7 +149,7 @@ impl<'a> GuessedElement<'a> {
 }
 
 impl SlotTables {
-    /// Loads the page and expiry metadata that a write to `slot` uses. The result is meaningless.
+    /// Prefetches the metadata that a write to `slot` uses into the CPU cache. The returned number is meaningless.
     #[inline]
     fn prefetch_slot_meta(&self, slot: Slot) -> usize {
         let page = self.pages[slot.position() / PAGE_SLOTS].as_ref();
@@ -155,15 +157,15 @@ impl SlotTables {
     }
 }
 
-/// Loads one word from each item. Compares no keys, because branching on a load would stall on it.
+/// Loads one word of each item into the CPU cache. Compares no keys, as a branch would stall on the load.
 #[inline]
-fn load_words<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) -> usize) {
+fn prefetch_each<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) -> usize) {
     black_box(all.iter().flatten().fold(0, |sum, &it| sum ^ word(it)));
 }
 
 #[inline]
 fn load_cache_lines(all: &[Option<&[u8]>; PREFETCH_BATCH]) {
-    load_words(all, |bytes| {
+    prefetch_each(all, |bytes| {
         let Some(last) = bytes.len().checked_sub(1) else { return 0 };
         (0..PREFETCH_LINES)
             .fold(bytes[last], |sum, line| sum ^ bytes[last.min(line * CACHE_LINE_BYTES)])

@@ -50,14 +50,16 @@ impl SlotTables {
     }
 
     /// Returns all prepare and decision records, even of migrating slots, as (slots, is a prepare, record).
-    pub fn unfinished_records(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
+    pub fn unfinished_txn_records(
+        &self,
+    ) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
         let slot_records = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
             let record = self.live_entry(*slots.start(), Name::of_record(&name))?;
             Some((slots, name[0] == PREPARE, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
         locks
-            .filter_map(|it| Some((it.home_slot..=it.home_slot, true, self.lock_record(it)?)))
+            .filter_map(|it| Some((it.record_slot..=it.record_slot, true, self.lock_record(it)?)))
             .chain(slot_records)
     }
 }

@@ -15,7 +15,7 @@ const PROTECTION_MS: u64 = 2_000;
 /// A list of protected keys drops duplicates and expired keys once it has doubled and grown by this many more.
 const SWEEP_SLACK_KEYS: usize = 4_096;
 
-/// The number of protected keys per millisecond for which their total size is cached, since summing is slow.
+/// Summing the sizes of eviction-protected keys is slow, so the sum is cached for 1 ms per this many keys.
 const SIZE_CACHE_KEYS_PER_MS: u64 = 1_024;
 
 /// The keys protected from eviction. All times are the end of the protection, in milliseconds of log time.
@@ -24,7 +24,7 @@ pub(super) struct ProtectedKeys {
     /// The slot and hash of each key that the current call has looked up.
     call_keys: Vec<(Slot, u64)>,
     /// The length of `call_keys` after it was last deduplicated.
-    deduplicated_len: usize,
+    len_after_dedup: usize,
     /// When each key's protection ends, by slot and hash.
     keys: BTreeMap<(Slot, u64), u64>,
     /// The length of `keys` after expired protections were last removed.
@@ -43,7 +43,7 @@ pub(super) struct ProtectedKeys {
 struct ProtectedWrite {
     /// The key version that the log entry assigned to the keys it wrote.
     version: u64,
-    growth: u64,
+    added_bytes: u64,
     until_ms: u64,
 }
 
@@ -51,15 +51,15 @@ impl ProtectedKeys {
     pub(super) fn begin_call(&mut self) {
         self.call_keys.clear();
         self.call_keys.shrink_to(SWEEP_SLACK_KEYS);
-        self.deduplicated_len = 0;
+        self.len_after_dedup = 0;
     }
 
     /// Records that the current call looked up an existing key.
     pub(super) fn record_lookup(&mut self, slot: Slot, hash: u64) {
-        if self.call_keys.len() >= 2 * self.deduplicated_len + SWEEP_SLACK_KEYS {
+        if self.call_keys.len() >= 2 * self.len_after_dedup + SWEEP_SLACK_KEYS {
             self.call_keys.sort_unstable();
             self.call_keys.dedup();
-            self.deduplicated_len = self.call_keys.len();
+            self.len_after_dedup = self.call_keys.len();
         }
         self.call_keys.push((slot, hash));
     }
@@ -70,7 +70,7 @@ impl ProtectedKeys {
             || !self.keys.is_empty() && protected_until().is_some_and(|&until_ms| now_ms < until_ms)
     }
 
-    /// Returns whether a call is being uploaded to `slot`, and so may use any of its keys.
+    /// Returns whether a large command, whose keys are still unknown, is being uploaded to `slot` in chunks.
     pub(super) fn has_upload(&self, slot: Slot, now_ms: u64) -> bool {
         self.upload_slot.is_some_and(|(target, until_ms)| target == slot && now_ms < until_ms)
     }
@@ -93,14 +93,16 @@ impl ProtectedKeys {
         self.upload_slot = Some((slot, now_ms + PROTECTION_MS));
     }
 
-    /// Tracks the largest recent write. `bytes` is the size of the user data after the log entry `version`.
+    /// Tracks the recent write that added the most data, to protect its keys from eviction. `bytes` is the size of the
+    /// user data after the log entry `version`.
     pub(super) fn record_write(&mut self, version: u64, bytes: u64, now_ms: u64) {
-        let growth = bytes.saturating_sub(self.data_bytes.replace(bytes).unwrap_or(bytes));
-        if growth > 0
-            && (growth >= self.largest_write.growth || now_ms >= self.largest_write.until_ms)
+        let added_bytes = bytes.saturating_sub(self.data_bytes.replace(bytes).unwrap_or(bytes));
+        if added_bytes > 0
+            && (added_bytes >= self.largest_write.added_bytes
+                || now_ms >= self.largest_write.until_ms)
         {
             self.largest_write =
-                ProtectedWrite { version, growth, until_ms: now_ms + PROTECTION_MS };
+                ProtectedWrite { version, added_bytes, until_ms: now_ms + PROTECTION_MS };
         }
     }
 

@@ -1,17 +1,17 @@
-//! Incrementally frees the pages of discarded states and snapshots, a bounded number of keys at a time.
+//! Frees the slot tables of discarded state machines and snapshots, a bounded number of keys at a time.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::discarded::DiscardedTables;
-use super::page::{Page, Pages};
+use super::page::{Pages, SlotPage};
 use super::tables::SlotTables;
 
 /// Pages and tables waiting to be freed. Those that are still shared are left to their other owners.
 #[derive(Default)]
 pub struct Reclaimer {
-    pages: VecDeque<Rc<Page>>,
-    /// The tables of the most recently dequeued page, and of previously dropped slots.
+    pages: VecDeque<Rc<SlotPage>>,
+    /// The slot tables being freed: those last taken from `pages`, and those of previously dropped slots.
     tables: DiscardedTables,
 }
 
@@ -22,7 +22,7 @@ impl Reclaimer {
         self.add_pages(tables.pages);
     }
 
-    /// Queues `pages` for freeing.
+    /// Queues the slot tables in `pages` to be freed incrementally.
     pub fn add_pages(&mut self, pages: Pages) {
         self.pages.extend(pages.into_iter().flatten());
     }

@@ -7,14 +7,15 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
+use super::page::{PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage};
 use super::tables::SlotTables;
 use crate::table::{Entry, REF_COUNTED_BYTES_MIN, Table};
 
 /// The number of parts in which a snapshot is measured and released.
-pub const SNAPSHOT_PAGES: usize = PAGE_COUNT;
+pub const SNAPSHOT_PAGE_COUNT: usize = PAGE_COUNT;
 
-/// The bounds on the blocks sampled per table. The target is one in 16 blocks, or one per 256 KiB if that is more.
+/// The fewest and most blocks sampled per table to estimate a snapshot's memory. The target is one in 16 blocks, or one
+/// per 256 KiB if that is more.
 const SAMPLED_BLOCKS_RANGE: (usize, usize) = (4, 2_048);
 
 /// Tables with a smaller average entry size are not inspected per entry, because such entries share no storage.
@@ -23,10 +24,10 @@ const SMALL_ENTRY_BYTES: u64 = ENTRY_OVERHEAD + REF_COUNTED_BYTES_MIN as u64;
 /// The approximate memory overhead of an entry, excluding its key and value.
 const ENTRY_OVERHEAD: u64 = 64;
 
-/// The memory retained only by a snapshot, for each page measured so far.
+/// The memory that only a snapshot keeps alive, for each page of 64 slots measured so far.
 #[derive(Debug, Default)]
 pub struct RetainedMemory {
-    /// The retained bytes of each page. Empty until some page retains memory.
+    /// The bytes that only the snapshot keeps alive, for each page of 64 slots. Empty while all are zero.
     by_page: Vec<u64>,
     bytes: u64,
 }
@@ -37,12 +38,12 @@ impl RetainedMemory {
         self.bytes
     }
 
-    /// Returns the retained bytes of one page, or 0 if it has not been measured.
+    /// Returns the bytes that only the snapshot keeps alive in one page of 64 slots, or 0 if not measured yet.
     pub fn page_bytes(&self, page: usize) -> u64 {
         self.by_page.get(page).copied().unwrap_or(0)
     }
 
-    /// Sets the retained bytes of one page.
+    /// Records how many bytes only the snapshot keeps alive in one page of 64 slots.
     pub fn set(&mut self, page: usize, bytes: u64) {
         if bytes != self.page_bytes(page) {
             self.by_page.resize(PAGE_COUNT, 0);
@@ -50,18 +51,18 @@ impl RetainedMemory {
         }
     }
 
-    /// Measures the snapshot's `pages` in `range` by comparing them with the live `tables`.
+    /// Measures the memory that only a snapshot keeps alive, by comparing its `pages` in `range` with live `tables`.
     pub fn measure_pages(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
         for number in range {
             let Some(old) = &pages[number] else { continue };
             let new = tables.page(number);
             let is_shared = new.is_some_and(|new| std::ptr::eq(new, Rc::as_ptr(old)));
-            self.set(number, if is_shared { 0 } else { retained_by_page(old, new) });
+            self.set(number, if is_shared { 0 } else { page_retained_bytes(old, new) });
         }
     }
 }
 
-fn retained_by_page(old: &Page, new: Option<&Page>) -> u64 {
+fn page_retained_bytes(old: &SlotPage, new: Option<&SlotPage>) -> u64 {
     let cost =
         |index| Some(unshared_bytes(old.table(index)?, new.and_then(|new| new.table(index))));
     (0..PAGE_SLOTS).filter_map(cost).sum()
@@ -87,7 +88,7 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
     if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
         return bytes / samples as u64 * copied.count() as u64;
     }
-    let cost: u64 = copied.map(|block| retained_by_block(old.block(block), new, block)).sum();
+    let cost: u64 = copied.map(|block| block_retained_bytes(old.block(block), new, block)).sum();
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
@@ -95,18 +96,18 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
 ///
 /// Shared storage is looked for only at the old position, because a search by name causes several cache misses. So an
 /// entry that moved into a removed entry's position counts as overwritten.
-fn retained_by_block(old: &[Entry], table: &Table, number: usize) -> u64 {
+fn block_retained_bytes(old: &[Entry], table: &Table, number: usize) -> u64 {
     let copies = table.block(number);
     let cost = |(position, old): (usize, &Entry)| {
         let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
         ENTRY_OVERHEAD
-            + if is_shared { 0 } else { old.len() as u64 + retained_by_nodes(old, table) }
+            + if is_shared { 0 } else { old.len() as u64 + big_value_retained_bytes(old, table) }
     };
     old.iter().enumerate().map(cost).sum()
 }
 
 /// Returns the bytes of an entry's large collection or long string that the same key in `table` no longer shares.
-fn retained_by_nodes(old: &Entry, table: &Table) -> u64 {
+fn big_value_retained_bytes(old: &Entry, table: &Table) -> u64 {
     let new = || table.get(old.name());
     let large = old.as_large().map_or(0, |large| {
         let current = new().and_then(Entry::as_large);

@@ -13,10 +13,10 @@ use sunstar_meter as meter;
 
 use super::breakdown::MemoryBreakdown;
 use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
-use super::journal::{ClearedSlot, Journal, UndoOp};
+use super::journal::{ClearedSlot, UndoJournal, UndoOp};
 use super::log_context::LogContext;
 use super::ownership::Ownership;
-use super::page::{PAGE_COUNT, PAGE_SLOTS, Page, Pages};
+use super::page::{PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage};
 use super::usage::UsageTracker;
 use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
@@ -28,12 +28,12 @@ use crate::table::{Deadlines, Entry, Location, Name, Table, TableTotals, scan_ra
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
 
-/// The clock of the current read. It may be ahead of log time if there were no recent writes.
+/// The time at which the running read checks expiry. It may be ahead of log time if there were no recent writes.
 #[derive(Debug, Default)]
 pub(super) struct ReadClock {
-    /// The read's time in milliseconds of log time, or 0 if no read is running.
+    /// The time at which the running read checks expiry, in milliseconds on the log's clock. Zero outside a read.
     pub(super) now_ms: Cell<u64>,
-    /// The latest deadline seen by the read that has passed on its clock but not yet in the log.
+    /// The latest expiry that the running read saw as passed, but that log time has not reached yet.
     pub(super) unlogged_expiry: Cell<u64>,
 }
 
@@ -47,7 +47,7 @@ pub struct SlotTables {
     pub(super) entry_count: u64,
     /// The memory estimate of all entries (see `footprint`), which depends only on their content.
     pub(super) memory_bytes: MemoryCost,
-    /// A running memory count under cluster versions 1 to 3. Only its differences within a call are meaningful.
+    /// A memory counter that uses the formula of cluster versions 1 to 3. Only its change during a command matters.
     pub(super) v3_memory_bytes: i64,
     /// The content hash: the sum of all entries' hashes, each seeded by its name. Independent of entry order.
     pub(super) hash: u64,
@@ -67,12 +67,12 @@ pub struct SlotTables {
     /// Not replicated.
     last_bulk_removal: u64,
     /// The key version, time and cluster version rules of the log entry being applied.
-    pub(super) context: LogContext,
-    /// The clock of the current read. Not replicated.
+    pub(super) log_context: LogContext,
+    /// The time at which the running read checks key expiry. Not replicated.
     pub(super) read_clock: ReadClock,
     /// Dropped tables and values that are not freed yet. Not replicated.
     pub(super) discarded_tables: DiscardedTables,
-    pub(super) journal: Journal,
+    pub(super) journal: UndoJournal,
     /// The changed keys, if they are tracked for cache invalidation. Not replicated.
     pub(super) key_changes: Option<Box<KeyChangeLog>>,
     /// The queue of pub/sub events. Not replicated.
@@ -110,10 +110,10 @@ impl SlotTables {
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
             last_bulk_removal: 0,
-            context: LogContext::default(),
+            log_context: LogContext::default(),
             read_clock: ReadClock::default(),
             discarded_tables: DiscardedTables::default(),
-            journal: Journal::default(),
+            journal: UndoJournal::default(),
             key_changes: None,
             event_recorder: EventRecorder::default(),
             expired_count: 0,
@@ -133,7 +133,7 @@ impl SlotTables {
 
     /// Creates scratch tables for trial runs that share this group's keys, copy-on-write.
     #[must_use]
-    pub fn fork(&self) -> Self {
+    pub fn scratch_copy(&self) -> Self {
         Self {
             pages: self.snapshot_pages(),
             entry_count: self.entry_count,
@@ -156,7 +156,7 @@ impl SlotTables {
 
     /// Returns the milliseconds to add to the clock of `slot` to get the wall-clock time.
     pub fn wall_offset_ms(&self, slot: Slot) -> i64 {
-        self.context.wall_offset_ms.saturating_sub(self.offsets().get(slot))
+        self.log_context.wall_offset_ms.saturating_sub(self.offsets().get(slot))
     }
 
     /// Returns the offset of each slot's clock from the group's log time.
@@ -185,9 +185,9 @@ impl SlotTables {
     #[inline]
     pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
         let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(home_slot, expiry) };
-        let counts = self.context.now_ms < due && self.owns(home_slot);
-        // Only log time, not a read's clock, may expire the lock: the log may still admit the holder's commands. So the
-        // read waits for log time, which on a full disk advances only while requests wait for it.
+        let counts = self.log_context.now_ms < due && self.owns(home_slot);
+        // A lock expires by log time, not by a read's later time, because log entries may still run the holder's
+        // commands. So make the read wait for log time, which on a full disk advances only while requests wait for it.
         if counts && due <= self.read_clock.now_ms.get() {
             self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
         }
@@ -197,7 +197,7 @@ impl SlotTables {
     /// Returns the current read's time, or log time if that is later, in milliseconds.
     #[inline]
     pub fn read_time_ms(&self) -> u64 {
-        self.context.now_ms.max(self.read_clock.now_ms.get())
+        self.log_context.now_ms.max(self.read_clock.now_ms.get())
     }
 
     /// Sets the clock for reads to `now_ms` until [`Self::reset_read_clock`] is called.
@@ -206,7 +206,7 @@ impl SlotTables {
         self.read_clock.now_ms.set(now_ms);
     }
 
-    /// Ends a read. Returns the latest deadline that it saw pass on its own clock but not yet in the log, or 0.
+    /// Ends a read. Returns the latest expiry that it saw as passed but that log time has not reached yet, or 0.
     #[inline]
     pub fn reset_read_clock(&self) -> u64 {
         self.read_clock.now_ms.set(0);
@@ -216,13 +216,13 @@ impl SlotTables {
     /// Returns the key version, time and cluster version rules of the log entry being applied.
     #[inline]
     pub const fn context(&self) -> LogContext {
-        self.context
+        self.log_context
     }
 
     /// Sets the key version, log time and cluster version rules for subsequent operations.
     #[inline]
     pub const fn set_log_context(&mut self, moment: LogContext) {
-        self.context = moment;
+        self.log_context = moment;
     }
 
     /// Returns the queue of pub/sub events.
@@ -265,12 +265,12 @@ impl SlotTables {
 
     /// Returns whether this group currently executes commands for `slot`.
     #[inline]
-    pub fn serves(&self, slot: Slot) -> bool {
+    pub fn serves_slot(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.is_slot_locked(slot)
     }
 
-    /// Like `serves`, but ignores pipeline locks. Expiry need not respect them, and keyspace scans wait for them
-    /// separately.
+    /// Returns whether this group owns `slot` and no transaction has locked it whole. Ignores pipeline locks: expiry
+    /// need not respect them, and keyspace scans wait for them separately.
     pub fn serves_or_has_slot_lock(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.prepared_txns.is_slot_prepared(slot)
     }
@@ -287,15 +287,15 @@ impl SlotTables {
         page.map_or(0, |page| page.removal_versions[slot.position() % PAGE_SLOTS])
     }
 
-    /// Returns the version of the last log entry that may have removed keys without updating
-    /// [`Self::last_removal_version`].
+    /// Returns the key version of the last log entry that may have removed keys in bulk, which
+    /// [`Self::last_removal_version`] does not track.
     pub const fn last_bulk_removal(&self) -> u64 {
         self.last_bulk_removal
     }
 
     /// Records that the current log entry may remove keys without updating `last_removal_version`.
     pub const fn record_bulk_removal(&mut self) {
-        self.last_bulk_removal = self.context.version;
+        self.last_bulk_removal = self.log_context.version;
     }
 
     /// Updates the database and lock indexes for an entry's `[old, new]` deadlines. `None` means absent.
@@ -303,7 +303,7 @@ impl SlotTables {
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
         let expiries = change.map(|it| it.map(|it| it.expiry));
         self.databases.update(slot, name, expiries);
-        if name.is_record {
+        if name.is_internal {
             self.prepared_txns.update(slot, name, expiries[1].is_some());
             self.locks.update(slot, name, expiries[1]);
             self.slot_locks.update(slot, name, expiries[1]);
@@ -324,7 +324,7 @@ impl SlotTables {
             self.expiries.update_key_count(slot, new.expiry != 0);
         }
         if old.earliest() != new.earliest() {
-            let first_left = || table_in(&self.pages, slot).map_or(0, Table::first_deadline);
+            let first_left = || table_of_slot(&self.pages, slot).map_or(0, Table::first_deadline);
             self.expiries.update(slot, old.earliest(), new.earliest(), first_left);
         }
     }
@@ -336,14 +336,14 @@ impl SlotTables {
     }
 
     /// Returns a snapshot of the slot states, which later changes do not affect.
-    pub fn share_ownership(&self) -> Rc<Ownership> {
+    pub fn snapshot_ownership(&self) -> Rc<Ownership> {
         self.ownership.clone()
     }
 
     /// Returns the ownership states of all slots, for modification.
     pub fn ownership_mut(&mut self) -> &mut Ownership {
         self.record_bulk_removal();
-        self.locks.has_changed = true;
+        self.locks.may_have_released = true;
         Rc::make_mut(&mut self.ownership)
     }
 
@@ -361,7 +361,7 @@ impl SlotTables {
 
     /// Returns the number of transient internal records, such as those that track `WATCH` on absent keys.
     #[inline]
-    pub const fn transient_count(&self) -> u64 {
+    pub const fn transient_record_count(&self) -> u64 {
         self.marker_count
     }
 
@@ -386,7 +386,7 @@ impl SlotTables {
             if expiries.is_empty() && table.totals().record_count == 0 {
                 expiries.push(first);
             }
-            let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.context.now_ms));
+            let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.log_context.now_ms));
             sum += left.map(u128::from).sum::<u128>();
             count += expiries.len() as u128;
         }
@@ -396,10 +396,10 @@ impl SlotTables {
     /// Returns the memory estimate of all entries under the current cluster version.
     #[inline]
     pub const fn memory(&self) -> u64 {
-        self.memory_bytes.under(self.context.rules)
+        self.memory_bytes.under(self.log_context.rules)
     }
 
-    /// Returns a running memory count under cluster versions 1 to 3. Only differences between readings are meaningful.
+    /// Returns a memory counter that uses the formula of cluster versions 1 to 3. Only its changes are meaningful.
     pub const fn v3_memory_bytes(&self) -> i64 {
         self.v3_memory_bytes
     }
@@ -420,7 +420,7 @@ impl SlotTables {
     }
 
     /// Returns the page of slot tables with this number, if it holds keys.
-    pub(crate) fn page(&self, number: usize) -> Option<&Page> {
+    pub(crate) fn page(&self, number: usize) -> Option<&SlotPage> {
         self.pages[number].as_deref()
     }
 
@@ -471,7 +471,7 @@ impl SlotTables {
             }
         }
         found.sort_unstable_by_key(|&(rank, entry)| (rank, entry.key(), entry.name().database));
-        // Keep all entries that tie with the last one: a cursor cannot point between ties or past the highest rank.
+        // Keep all keys that tie with the last in scan order: a cursor cannot point between ties or past the maximum.
         let last = (found.len() > count).then(|| found[count.max(1) - 1].0);
         found.retain(|&(rank, _)| last.is_none_or(|last| rank <= last));
         for (rank, _) in &mut found {
@@ -485,7 +485,7 @@ impl SlotTables {
         self.table(slot).map_or(0, |table| table.totals().content_hash)
     }
 
-    /// Removes all keys of a slot. A large slot's memory is freed later by [`Self::reclaim`].
+    /// Removes all keys of a slot. A large slot's memory is freed later by [`Self::free_discarded`].
     pub fn clear(&mut self, slot: Slot) {
         if self.table(slot).is_none() {
             return;
@@ -511,7 +511,7 @@ impl SlotTables {
         let (expiries, database_sizes) =
             (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.memory_bytes = self.memory_bytes - bytes;
-        self.replace_hash(content_hash, 0);
+        self.update_content_hash(content_hash, 0);
         let cleared =
             ClearedSlot { table, expiries, database_sizes, breakdown: self.breakdown.clear(slot) };
         if self.journal.is_open() {
@@ -536,14 +536,14 @@ impl SlotTables {
     }
 
     /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.
-    pub fn reclaim(&mut self, keys_max: usize) -> bool {
+    pub fn free_discarded(&mut self, keys_max: usize) -> bool {
         self.discarded_tables.free(keys_max)
     }
 
-    /// Frees discarded values in proportion to the work of the current call. To be called after each command.
+    /// Frees discarded values in proportion to the CPU cost used so far. To be called after each command.
     #[inline]
     pub fn reclaim_after_command(&mut self) {
-        self.discarded_tables.free_proportionally();
+        self.discarded_tables.free_by_cpu_used();
     }
 
     /// Returns the number of discarded keys and subtrees that are not freed yet.
@@ -579,24 +579,24 @@ impl SlotTables {
 
     #[inline]
     pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
-        table_in(&self.pages, slot)
+        table_of_slot(&self.pages, slot)
     }
 
-    /// Returns the slot's optional table for writing, first copying its page if a snapshot shares it.
+    /// Returns the slot's optional table for writing. First copies its page of 64 slots if a snapshot shares that.
     #[inline]
     pub(super) fn table_option_mut(&mut self, slot: Slot) -> &mut Option<Table> {
         &mut self.page_mut(slot).tables[slot.position() % PAGE_SLOTS]
     }
 
     #[inline]
-    pub(super) fn page_mut(&mut self, slot: Slot) -> &mut Page {
+    pub(super) fn page_mut(&mut self, slot: Slot) -> &mut SlotPage {
         let page = &mut self.pages[slot.position() / PAGE_SLOTS];
-        Rc::make_mut(page.get_or_insert_with(|| Rc::new(Page::EMPTY)))
+        Rc::make_mut(page.get_or_insert_with(|| Rc::new(SlotPage::EMPTY)))
     }
 
     /// Replaces the contribution `old` to the content hash with `new`.
     #[inline]
-    pub(super) const fn replace_hash(&mut self, old: u64, new: u64) {
+    pub(super) const fn update_content_hash(&mut self, old: u64, new: u64) {
         self.hash = self.hash.wrapping_sub(old).wrapping_add(new);
     }
 
@@ -608,6 +608,6 @@ impl SlotTables {
 }
 
 #[inline]
-fn table_in(pages: &Pages, slot: Slot) -> Option<&Table> {
+fn table_of_slot(pages: &Pages, slot: Slot) -> Option<&Table> {
     pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
 }

@@ -4,7 +4,7 @@ use std::mem;
 
 use sunstar_meter as meter;
 
-use super::breakdown::CategoryBytes;
+use super::breakdown::BytesByCategory;
 use super::journal::{ClearedSlot, SavedTotals, UndoOp, UndoRecord};
 use super::tables::SlotTables;
 use crate::planted::{PlantedBug, is_planted};
@@ -12,7 +12,7 @@ use crate::table::{Deadlines, Entry};
 
 /// A point within a call to which its changes can be rolled back.
 pub struct Savepoint {
-    baseline: SavedTotals,
+    saved_totals: SavedTotals,
     record_count: usize,
     journal_bytes: u64,
 }
@@ -21,37 +21,40 @@ impl SlotTables {
     /// Starts recording changes, so that they can be undone.
     #[inline]
     pub fn begin_journal(&mut self) {
-        let start = self.baseline();
-        assert!(self.journal.baseline.replace(start).is_none(), "calls do not nest");
-        self.journal.rules = self.context.rules;
+        let start = self.snapshot_totals();
+        assert!(self.journal.initial_totals.replace(start).is_none(), "calls do not nest");
+        self.journal.rules = self.log_context.rules;
         if let Some(tracker) = &mut self.usage_tracker {
             tracker.get_mut().protected_keys.begin_call();
         }
     }
 
     #[inline]
-    fn baseline(&self) -> SavedTotals {
+    fn snapshot_totals(&self) -> SavedTotals {
         let Self { entry_count, hash, record_count, marker_count, expired_count, .. } = *self;
         SavedTotals {
             totals: [entry_count, hash, record_count, marker_count, expired_count],
             memory_bytes: self.memory_bytes,
-            change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
+            key_change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
             event_savepoint: self.event_recorder.savepoint(),
         }
     }
 
     /// Creates a savepoint, so that later changes can be rolled back separately.
     pub fn savepoint(&mut self) -> Savepoint {
-        // Entries must be saved again, because an earlier record would restore a state from before the savepoint.
+        // Keys need new undo records, because their earlier ones would restore a state from before the savepoint.
         self.journal.forget_saved_entries();
         let (record_count, journal_bytes) = (self.journal.records.len(), self.journal.bytes);
-        Savepoint { baseline: self.baseline(), record_count, journal_bytes }
+        Savepoint { saved_totals: self.snapshot_totals(), record_count, journal_bytes }
     }
 
     /// Undoes all changes since the savepoint. The journal stays open.
-    pub fn roll_back(&mut self, Savepoint { baseline, record_count, journal_bytes }: Savepoint) {
+    pub fn roll_back(
+        &mut self,
+        Savepoint { saved_totals, record_count, journal_bytes }: Savepoint,
+    ) {
         let mut later = self.journal.records.split_off(record_count);
-        self.undo_records(&mut later, &baseline);
+        self.undo_records(&mut later, &saved_totals);
         self.journal.forget_saved_entries();
         self.journal.bytes = journal_bytes;
     }
@@ -62,17 +65,17 @@ impl SlotTables {
         self.journal.bytes
     }
 
-    /// Deducts `cost` from the journal's size for a value that moved to another key and still shares its nodes.
+    /// Lowers the undo journal's memory estimate by `cost` for a value that moved to another key and is still shared.
     pub const fn discount_moved_value(&mut self, cost: u64) {
         self.journal.bytes = self.journal.bytes.saturating_sub(cost);
     }
 
     /// Keeps all changes and closes the journal.
-    pub fn commit(&mut self) {
+    pub fn commit_journal(&mut self) {
         let (_, mut records) = self.journal.close();
         for record in records.drain(..) {
             meter::tick(10);
-            match record.step {
+            match record.operation {
                 UndoOp::SlotCleared(cleared) => self.discard_cleared_slot(*cleared),
                 UndoOp::Edited { mut undo_log, .. } => {
                     undo_log.clear();
@@ -85,9 +88,9 @@ impl SlotTables {
     }
 
     /// Undoes all changes since `begin_journal`, and discards their events and invalidations.
-    pub fn undo(&mut self) {
+    pub fn undo_journal(&mut self) {
         if is_planted(PlantedBug::LimitLeavesTrace) {
-            return self.commit();
+            return self.commit_journal();
         }
         let (start, mut records) = self.journal.close();
         self.undo_records(&mut records, &start);
@@ -103,17 +106,17 @@ impl SlotTables {
             start.totals;
         self.memory_bytes = start.memory_bytes;
         if let Some(changes) = &mut self.key_changes {
-            changes.truncate(start.change_count);
+            changes.truncate(start.key_change_count);
         }
         self.event_recorder.truncate(start.event_savepoint);
     }
 
-    fn undo_record(&mut self, UndoRecord { slot, position, old_totals, step }: UndoRecord) {
-        match step {
+    fn undo_record(&mut self, UndoRecord { slot, position, old_totals, operation }: UndoRecord) {
+        match operation {
             UndoOp::ClockOffset(offset) => return self.expiries.set_clock_offset(slot, offset),
             UndoOp::SlotCleared(cleared) => {
                 let ClearedSlot { table, expiries, database_sizes, breakdown } = *cleared;
-                self.breakdown.replace(slot, CategoryBytes::default(), breakdown);
+                self.breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
                 self.expiries.restore(slot, expiries);
                 self.databases.restore(slot, &table, database_sizes);
                 self.prepared_txns.restore(slot, &table);
@@ -123,24 +126,32 @@ impl SlotTables {
             }
             UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
-                self.breakdown.replace(slot, CategoryBytes::of(&entry), CategoryBytes::default());
+                self.breakdown.update_slot(
+                    slot,
+                    BytesByCategory::of(&entry),
+                    BytesByCategory::default(),
+                );
                 self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
                 self.index_ttl(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
             }
             UndoOp::Removed(entry) => {
                 let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
-                self.breakdown.replace(slot, CategoryBytes::default(), CategoryBytes::of(&entry));
+                self.breakdown.update_slot(
+                    slot,
+                    BytesByCategory::default(),
+                    BytesByCategory::of(&entry),
+                );
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
                 self.table_mut(slot).undo_remove(position, entry);
                 self.index_ttl(slot, is_record, [Deadlines::default(), deadlines]);
             }
-            step => {
+            operation => {
                 let mut entry = mem::take(self.table_mut(slot).entry_mut(position).0);
-                let (later, breakdown) = (entry.deadlines(), CategoryBytes::of(&entry));
-                undo_change(&mut entry, step);
+                let (later, breakdown) = (entry.deadlines(), BytesByCategory::of(&entry));
+                undo_change(&mut entry, operation);
                 let (is_record, hash, earlier) =
                     (entry.is_record(), entry.hash(), entry.deadlines());
-                self.breakdown.replace(slot, breakdown, CategoryBytes::of(&entry));
+                self.breakdown.update_slot(slot, breakdown, BytesByCategory::of(&entry));
                 self.reindex(slot, entry.name(), [Some(later), Some(earlier)]);
                 let table = self.table_mut(slot);
                 *table.entry_mut(position).0 = entry;

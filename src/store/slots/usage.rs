@@ -21,7 +21,7 @@ const INITIAL_FREQUENCY: u8 = 5;
 
 /// A key's access statistic for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub enum AccessStat {
     /// The milliseconds since the key's last access.
     Idle(u64),
     /// The key's LFU counter.
@@ -33,9 +33,9 @@ pub enum Usage {
 pub(super) struct UsageTracker {
     pub(super) config: Eviction,
     started_ms: u64,
-    /// The group's Raft term and its start time. Earlier reads may have been served by another leader.
+    /// The current Raft term and its start time. Earlier key accesses may be known only to a previous leader.
     pub(super) term: (Term, u64),
-    access_pages: Vec<Option<Box<[Vec<u32>; PAGE_SLOTS]>>>,
+    access_records: Vec<Option<Box<[Vec<u32>; PAGE_SLOTS]>>>,
     random_counter: u64,
     /// The slots that have evictable keys, each paired with the cumulative count of such keys.
     pub(super) slot_weights: Vec<(u64, Slot)>,
@@ -50,7 +50,7 @@ impl UsageTracker {
             config,
             started_ms,
             term: (Term(0), started_ms),
-            access_pages: vec![None; PAGE_COUNT],
+            access_records: vec![None; PAGE_COUNT],
             random_counter: 0,
             slot_weights: Vec::new(),
             samples_left: 0,
@@ -74,8 +74,11 @@ impl UsageTracker {
 
     #[inline(never)]
     pub(super) fn insert(&mut self, slot: Slot, position: usize, now_ms: u64) {
-        let first =
-            if self.is_lfu() { Usage::Frequency(INITIAL_FREQUENCY) } else { Usage::Idle(0) };
+        let first = if self.is_lfu() {
+            AccessStat::Frequency(INITIAL_FREQUENCY)
+        } else {
+            AccessStat::Idle(0)
+        };
         self.set(slot, position, first, now_ms);
     }
 
@@ -99,12 +102,12 @@ impl UsageTracker {
 
     pub(super) fn touch(&mut self, slot: Slot, position: usize, now_ms: u64) {
         let now = match self.get(slot, position, now_ms) {
-            Usage::Idle(_) => Usage::Idle(0),
-            Usage::Frequency(count) => {
+            AccessStat::Idle(_) => AccessStat::Idle(0),
+            AccessStat::Frequency(count) => {
                 let odds = u64::from(count.saturating_sub(INITIAL_FREQUENCY))
                     * u64::from(self.config.log_factor)
                     + 1;
-                Usage::Frequency(
+                AccessStat::Frequency(
                     count.saturating_add(self.next_random().is_multiple_of(odds).into()),
                 )
             }
@@ -114,13 +117,15 @@ impl UsageTracker {
 
     /// Sets a key's access record. Ignores an idle time under LFU, and a frequency under other policies.
     #[expect(clippy::cast_possible_truncation, reason = "the clocks wrap around")]
-    pub(super) fn set(&mut self, slot: Slot, position: usize, known: Usage, now_ms: u64) {
+    pub(super) fn set(&mut self, slot: Slot, position: usize, known: AccessStat, now_ms: u64) {
         let record = match (known, self.is_lfu()) {
-            (Usage::Idle(idle_ms), false) => {
+            (AccessStat::Idle(idle_ms), false) => {
                 let idle = (idle_ms / LRU_TICK_MS).min(i32::MAX as u64 / 2);
                 (now_ms / LRU_TICK_MS).wrapping_sub(idle) as u32
             }
-            (Usage::Frequency(count), true) => ((now_ms / 1_000) as u32) << 8 | u32::from(count),
+            (AccessStat::Frequency(count), true) => {
+                ((now_ms / 1_000) as u32) << 8 | u32::from(count)
+            }
             _ => return,
         };
         let records = self.access_records_mut(slot);
@@ -130,16 +135,16 @@ impl UsageTracker {
         records[position] = record;
     }
 
-    pub(super) fn get(&self, slot: Slot, position: usize, now_ms: u64) -> Usage {
+    pub(super) fn get(&self, slot: Slot, position: usize, now_ms: u64) -> AccessStat {
         let record = self.access_record(slot, position);
         let idle_ms = self.idle_ms(record, now_ms);
         if !self.is_lfu() {
-            return Usage::Idle(idle_ms);
+            return AccessStat::Idle(idle_ms);
         }
         let count = if record == 0 { INITIAL_FREQUENCY } else { record.to_le_bytes()[0] };
         let minutes = idle_ms.min(self.term_age_ms(now_ms)) / 60_000;
         let decay = minutes.checked_div(self.config.decay_minutes.into()).unwrap_or(0);
-        Usage::Frequency(count.saturating_sub(decay.try_into().unwrap_or(u8::MAX)))
+        AccessStat::Frequency(count.saturating_sub(decay.try_into().unwrap_or(u8::MAX)))
     }
 
     /// Returns a score that is higher for less recently or less frequently used keys.
@@ -152,18 +157,18 @@ impl UsageTracker {
             record => self.idle_ms(record, now_ms),
         };
         match self.get(slot, position, now_ms) {
-            Usage::Idle(_) => idle_ms,
-            // Reads before this term are unknown, so rank older keys as hotter: they survived eviction under earlier
+            AccessStat::Idle(_) => idle_ms,
+            // Reads before this Raft term are unknown, so evict older keys later: they survived eviction under earlier
             // leaders.
-            Usage::Frequency(count) if idle_ms > self.term_age_ms(now_ms) => {
+            AccessStat::Frequency(count) if idle_ms > self.term_age_ms(now_ms) => {
                 u64::from(!count) << IDLE_BITS | (IDLE_MAX - idle_ms)
             }
-            Usage::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
+            AccessStat::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
         }
     }
 
-    /// Returns a 48-bit lower bound on a key's coldness, comparable between groups and leaders. Idle time is capped at
-    /// the term's age; otherwise a new leader would evict its hot keys before other groups' cold ones.
+    /// Returns a 48-bit lower bound on a key's eviction score, comparable between groups and leaders. Idle time is
+    /// capped at the Raft term's age; otherwise a new leader would evict its hot keys before other groups' cold ones.
     pub(super) fn min_coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
         const IDLE_BITS: u32 = 40;
         // LFU times are whole seconds. Round idle time up, or keys would tie with those of a newly elected leader.
@@ -172,17 +177,17 @@ impl UsageTracker {
         let term_ms = now_ms.saturating_sub(self.term.1) / LRU_TICK_MS * LRU_TICK_MS;
         let idle_ms = idle_ms.min(term_ms).min((1 << IDLE_BITS) - 1);
         match self.get(slot, position, now_ms) {
-            Usage::Idle(_) => idle_ms,
-            Usage::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
+            AccessStat::Idle(_) => idle_ms,
+            AccessStat::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
         }
     }
 
-    /// Returns the age of the current term, rounded up to whole seconds like LFU records.
+    /// Returns how long the current Raft term has lasted, rounded up to whole seconds like LFU access times.
     const fn term_age_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.term.1).next_multiple_of(1_000)
     }
 
-    /// Returns a record's idle time. A record in the near future, from a read's faster clock, counts as 0.
+    /// Returns the idle time for a key's access `record`, or 0 if a read's faster clock put it in the near future.
     #[expect(clippy::cast_possible_truncation, reason = "the clocks wrap around")]
     fn idle_ms(&self, record: u32, now_ms: u64) -> u64 {
         const AHEAD_MAX: u32 = 1 << 20;
@@ -199,12 +204,12 @@ impl UsageTracker {
     }
 
     fn access_record(&self, slot: Slot, position: usize) -> u32 {
-        let page = self.access_pages[slot.position() / PAGE_SLOTS].as_ref();
+        let page = self.access_records[slot.position() / PAGE_SLOTS].as_ref();
         page.and_then(|page| page[slot.position() % PAGE_SLOTS].get(position)).map_or(0, |it| *it)
     }
 
     fn access_records_mut(&mut self, slot: Slot) -> &mut Vec<u32> {
-        let page = &mut self.access_pages[slot.position() / PAGE_SLOTS];
+        let page = &mut self.access_records[slot.position() / PAGE_SLOTS];
         &mut page.get_or_insert_with(|| Box::new([const { Vec::new() }; PAGE_SLOTS]))
             [slot.position() % PAGE_SLOTS]
     }
@@ -231,8 +236,8 @@ mod tests {
         }
         tracker.remove(slot, 0, 2);
         let idle = [0, 1].map(|position| tracker.get(slot, position, NOW_MS + 4_800));
-        assert_eq!(idle, [Usage::Idle(1_600), Usage::Idle(3_200)]);
-        assert_eq!(tracker.get(slot, 0, NOW_MS), Usage::Idle(0), "by a clock that is behind");
+        assert_eq!(idle, [AccessStat::Idle(1_600), AccessStat::Idle(3_200)]);
+        assert_eq!(tracker.get(slot, 0, NOW_MS), AccessStat::Idle(0), "by a clock that is behind");
     }
 
     #[test]
@@ -242,7 +247,7 @@ mod tests {
         tracker.insert(slot, 0, NOW_MS);
         tracker.insert(slot, 1, NOW_MS + hour - 5_000);
         tracker.term = (Term(2), NOW_MS + hour);
-        assert_eq!(tracker.get(slot, 0, NOW_MS + hour), Usage::Frequency(INITIAL_FREQUENCY));
+        assert_eq!(tracker.get(slot, 0, NOW_MS + hour), AccessStat::Frequency(INITIAL_FREQUENCY));
         assert!(
             tracker.coldness(slot, 0, NOW_MS + hour) < tracker.coldness(slot, 1, NOW_MS + hour)
         );
@@ -252,12 +257,12 @@ mod tests {
     fn frequencies_grow_as_those_of_redis_and_decay() {
         let (mut tracker, slot) = (usage_tracker(Order::LeastFrequent), Slot::default());
         tracker.insert(slot, 0, NOW_MS);
-        assert_eq!(tracker.get(slot, 0, NOW_MS), Usage::Frequency(INITIAL_FREQUENCY));
+        assert_eq!(tracker.get(slot, 0, NOW_MS), AccessStat::Frequency(INITIAL_FREQUENCY));
         (0..100_000).for_each(|_| tracker.touch(slot, 0, NOW_MS));
         // Redis documents a counter of 142 for this number of hits.
-        let Usage::Frequency(count @ 125..=165) = tracker.get(slot, 0, NOW_MS) else {
+        let AccessStat::Frequency(count @ 125..=165) = tracker.get(slot, 0, NOW_MS) else {
             panic!("{:?}", tracker.get(slot, 0, NOW_MS))
         };
-        assert_eq!(tracker.get(slot, 0, NOW_MS + 600_000), Usage::Frequency(count - 10));
+        assert_eq!(tracker.get(slot, 0, NOW_MS + 600_000), AccessStat::Frequency(count - 10));
     }
 }

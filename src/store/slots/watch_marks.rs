@@ -21,7 +21,7 @@ use sunstar_base::Slot;
 use super::tables::SlotTables;
 use crate::planted::{PlantedBug, is_planted};
 use crate::table::records::WATCH_PREFIX;
-use crate::table::{Meta, Name};
+use crate::table::{KeyMeta, Name};
 
 /// How long the record that tracks a watched absent key lives after the last `WATCH`, in milliseconds of log time.
 const MARK_TTL_MS: u64 = 24 * 3_600_000;
@@ -29,19 +29,19 @@ const MARK_TTL_MS: u64 = 24 * 3_600_000;
 /// The unique ID of a *watch mark*, the record that tracks a watched absent key. Creating the key removes the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchMark {
-    /// The version of the log entry that created the mark.
+    /// The key version of the log entry in which `WATCH` created this record for an absent key.
     pub version: u64,
-    /// The position of the creating command within its log entry.
+    /// The index, within its log entry, of the `WATCH` command that created this record.
     pub command_position: u32,
 }
 
-fn mark_name(hash: u64) -> [u8; 9] {
+fn watch_record_name(hash: u64) -> [u8; 9] {
     let mut name = [WATCH_PREFIX; 9];
     name[1..].copy_from_slice(&hash.to_le_bytes());
     name
 }
 
-/// A stored watch mark, with its reference count and expiry.
+/// The record that `WATCH` stores for an absent key, with its number of watchers and its expiry.
 struct MarkRecord {
     mark: WatchMark,
     /// The number of clients that watch the key through this mark.
@@ -50,13 +50,13 @@ struct MarkRecord {
 }
 
 impl SlotTables {
-    /// Returns the watch mark of the absent `key`, if it has one.
+    /// Returns the ID of the record that `WATCH` stored for the absent `key`, if there is one.
     pub fn watch_mark(&self, slot: Slot, key: Name<'_>) -> Option<WatchMark> {
         self.load_mark(slot, self.stored_name(slot, key).hash()).map(|record| record.mark)
     }
 
-    /// Adds a watcher to the absent `key`. If the key has no mark, creates one for the command at `command_position` in the
-    /// current log entry.
+    /// Adds a watcher to the absent `key`. The first watcher creates a tracking record, which is identified by the
+    /// current log entry and `command_position`.
     pub fn add_watcher(&mut self, slot: Slot, key: Name<'_>, command_position: u32) {
         let (version, now_ms) = (self.context().version, self.now_ms(slot));
         let hash = self.stored_name(slot, key).hash();
@@ -68,31 +68,31 @@ impl SlotTables {
         self.store_mark(slot, hash, &MarkRecord { watchers, expiry, ..record });
     }
 
-    /// Removes one watcher from the mark of `key`, and the mark itself with its last watcher.
+    /// Removes one watcher of the absent `key`. The last watcher also removes the record that tracks the key.
     pub fn remove_watcher(&mut self, slot: Slot, key: Name<'_>) {
         let hash = self.stored_name(slot, key).hash();
         let Some(record) = self.load_mark(slot, hash) else { return };
         match record.watchers {
             0 | 1 => self.remove_watch_mark(slot, hash),
             watchers => {
-                self.store_mark(slot, hash, &MarkRecord { watchers: watchers - 1, ..record })
+                self.store_mark(slot, hash, &MarkRecord { watchers: watchers - 1, ..record });
             }
         }
     }
 
-    /// Removes the watch mark of the key with this hash, so that its watchers see a change.
+    /// Removes the record that `WATCH` stored for the absent key with this hash, so that its watchers see a change.
     pub fn remove_watch_mark(&mut self, slot: Slot, hash: u64) {
         if !is_planted(PlantedBug::MarkOutlivesKey) {
-            self.raw_cursor(slot, Name::of_record(&mark_name(hash))).remove();
+            self.raw_cursor(slot, Name::of_record(&watch_record_name(hash))).remove();
         }
     }
 
     fn load_mark(&self, slot: Slot, hash: u64) -> Option<MarkRecord> {
-        let entry = self.live_entry(slot, Name::of_record(&mark_name(hash)))?;
+        let entry = self.live_entry(slot, Name::of_record(&watch_record_name(hash)))?;
         let (words, _) = entry.value().as_chunks();
         let &[command_position, watchers] = words else { return None };
         let [command_position, watchers] = [command_position, watchers].map(u32::from_le_bytes);
-        let Meta { version, expiry } = entry.meta();
+        let KeyMeta { version, expiry } = entry.meta();
         Some(MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry })
     }
 
@@ -100,8 +100,8 @@ impl SlotTables {
         let &MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry } =
             record;
         let value = [command_position.to_le_bytes(), watchers.to_le_bytes()];
-        let name = mark_name(hash);
+        let name = watch_record_name(hash);
         let mut cursor = self.live_cursor(slot, Name::of_record(&name));
-        cursor.put_with_meta(value.as_flattened(), Meta { version, expiry });
+        cursor.put_with_meta(value.as_flattened(), KeyMeta { version, expiry });
     }
 }

@@ -18,7 +18,7 @@ use std::rc::Rc;
 use sunstar_meter as meter;
 
 use crate::encoding::content_hash::{of_length, of_sparse_bytes};
-use crate::tree::LazyFree;
+use crate::tree::LazyFreeHandle;
 
 /// The block size. It is part of the snapshot and transfer format.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;
@@ -37,17 +37,17 @@ pub(super) static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 #[derive(Clone)]
 pub(super) struct Block(pub(super) Box<[u8]>);
 
-/// A page of block references. A block of only zeros is `None`.
+/// A fixed-size array of references to a long string's data blocks. A block of only zeros is `None`.
 type Page = [Option<Rc<Block>>; PAGE_BLOCKS];
 
 /// A sparse, copy-on-write string of less than 4 GiB. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct LongString {
-    /// The pages of blocks. Missing pages read as zeros, and all bytes from `len` on are zero.
+    /// The string's data blocks, in a two-level table. Missing entries read as zeros, as do all bytes from `len` on.
     pages: Rc<Vec<Option<Rc<Page>>>>,
     pub(super) len: usize,
     block_hash_sum: u64,
-    lazy_free: LazyFree,
+    lazy_free: LazyFreeHandle,
 }
 
 impl LongString {
@@ -85,7 +85,7 @@ impl LongString {
         (0..self.block_count()).filter_map(hash).fold(of_length(self.len), u64::wrapping_add)
     }
 
-    /// Returns the memory estimate. Gaps count in full, so filling one is never rejected for lack of memory.
+    /// Estimates the memory use. Unallocated zero blocks count too, so writing to one never fails for lack of memory.
     #[inline]
     pub(crate) const fn memory_bytes(&self) -> u64 {
         STRING_OVERHEAD + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
@@ -99,7 +99,7 @@ impl LongString {
             * BLOCK_BYTES as u64
     }
 
-    /// Returns the bytes in `range` as non-empty slices. The work is not metered.
+    /// Returns the bytes in `range` as non-empty slices. Charges no CPU cost to the running command.
     pub fn blocks(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         assert!(range.end <= self.len, "{range:?} of {} bytes", self.len);
         split_into_blocks(range)
@@ -111,7 +111,7 @@ impl LongString {
         self.write_at(self.len, tail);
     }
 
-    /// Writes `bytes` at offset `at`, padding a shorter string with zeros. Charges the meter per block.
+    /// Writes `bytes` at offset `at`, padding a shorter string with zeros. Charges CPU cost per block.
     pub(crate) fn write_at(&mut self, at: usize, mut bytes: &[u8]) {
         self.len = self.len.max(at + bytes.len());
         assert!(u32::try_from(self.len).is_ok(), "a string of {} bytes", self.len);
@@ -139,7 +139,7 @@ impl LongString {
     }
 
     /// Sets the queue that frees the string's pages after its last clone is dropped.
-    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFree) {
+    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
         self.lazy_free = lazy_free;
     }
 

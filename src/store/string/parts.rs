@@ -12,7 +12,7 @@ use crate::encoding::content_hash::{of_length, of_sparse_bytes};
 /// A validated part of an encoded long string.
 #[derive(Clone, Copy)]
 pub(crate) struct StringPart<'a> {
-    /// The string's length after this part is applied, and the growth that the part causes.
+    /// The string's length after this serialized segment is loaded, and the number of bytes by which it grows.
     len: usize,
     added_len: usize,
     blocks: &'a [u8],
@@ -22,8 +22,7 @@ impl<'a> StringPart<'a> {
     /// Parses and validates an untrusted part.
     pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let (len, added_len, blocks) =
-            (take_number(&mut reader)?, take_number(&mut reader)?, reader.0);
+        let (len, added_len, blocks) = (take_u32(&mut reader)?, take_u32(&mut reader)?, reader.0);
         while !reader.0.is_empty() {
             take_block(&mut reader).filter(|(number, bytes)| {
                 bytes.len() <= BLOCK_BYTES && number * BLOCK_BYTES + bytes.len().max(1) <= len
@@ -50,7 +49,7 @@ impl<'a> StringPart<'a> {
     }
 
     /// Returns the part's byte slices, each with its offset in the string. The bytes between them are zero.
-    pub(crate) fn extents(self) -> impl Iterator<Item = (usize, &'a [u8])> {
+    pub(crate) fn slices_with_offsets(self) -> impl Iterator<Item = (usize, &'a [u8])> {
         self.blocks().map(|(number, bytes)| (number * BLOCK_BYTES, bytes))
     }
 
@@ -69,8 +68,8 @@ impl LongString {
         }
     }
 
-    /// Encodes the diff from `earlier`, or from empty, starting at block `first`. Also returns the block to continue
-    /// at, if any. The part has at least one block if any differs.
+    /// Encodes the blocks from `first` on that differ from `earlier` (`None`: an empty string), at least one if any
+    /// differs. Also returns the block to resume at, if any.
     pub(crate) fn encode_part(
         &self,
         earlier: Option<&Self>,
@@ -98,11 +97,11 @@ impl LongString {
 }
 
 fn take_block<'a>(reader: &mut Reader<'a>) -> Option<(usize, &'a [u8])> {
-    let (number, size) = (take_number(reader)?, take_number(reader)?);
+    let (number, size) = (take_u32(reader)?, take_u32(reader)?);
     Some((number, reader.take(size).ok()?))
 }
 
-fn take_number(reader: &mut Reader<'_>) -> Option<usize> {
+fn take_u32(reader: &mut Reader<'_>) -> Option<usize> {
     reader.take_array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 

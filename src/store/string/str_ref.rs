@@ -37,7 +37,7 @@ impl<'a> StrRef<'a> {
         if let Self::Short(bytes) = self { Some(bytes) } else { None }
     }
 
-    /// Returns the bytes in `range` as non-empty slices. The work is not metered.
+    /// Returns the bytes in `range` as non-empty slices. Charges no CPU cost to the running command.
     #[inline]
     pub fn blocks(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let (short, long) = match self {

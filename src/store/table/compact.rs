@@ -37,7 +37,7 @@ pub(crate) enum CompactEntry {
     Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
     Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
     Counted { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
-    Shared { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<BigValue> },
+    BigValue { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<BigValue> },
 }
 
 /// A large value that is stored apart from its key and shared between clones. The entry's content is then empty.
@@ -69,7 +69,7 @@ impl CompactEntry {
         let (Self::Inline { kind, .. }
         | Self::Heap { kind, .. }
         | Self::Counted { kind, .. }
-        | Self::Shared { kind, .. }) = self;
+        | Self::BigValue { kind, .. }) = self;
         *kind
     }
 
@@ -78,7 +78,7 @@ impl CompactEntry {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
         | Self::Counted { database, .. }
-        | Self::Shared { database, .. }) = self;
+        | Self::BigValue { database, .. }) = self;
         *database
     }
 
@@ -87,7 +87,7 @@ impl CompactEntry {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
         | Self::Counted { database, .. }
-        | Self::Shared { database, .. }) = &mut self;
+        | Self::BigValue { database, .. }) = &mut self;
         *database = number;
         self
     }
@@ -106,7 +106,7 @@ impl CompactEntry {
             }
             Self::Heap { expiry, .. }
             | Self::Counted { expiry, .. }
-            | Self::Shared { expiry, .. } => *expiry,
+            | Self::BigValue { expiry, .. } => *expiry,
         }
     }
 
@@ -116,7 +116,7 @@ impl CompactEntry {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
             Self::Heap { key, storage, .. } => &storage[..*key as usize],
             Self::Counted { key, storage, .. } => &storage[..*key as usize],
-            Self::Shared { key, .. } => key,
+            Self::BigValue { key, .. } => key,
         }
     }
 
@@ -126,7 +126,7 @@ impl CompactEntry {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
             Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
             Self::Counted { key, end, storage, .. } => &storage[*key as usize..*end as usize],
-            Self::Shared { .. } => &[],
+            Self::BigValue { .. } => &[],
         }
     }
 
@@ -140,7 +140,7 @@ impl CompactEntry {
             Self::Counted { key, end, storage, .. } => {
                 &mut Rc::make_mut(storage)[*key as usize..*end as usize]
             }
-            Self::Shared { .. } => &mut [],
+            Self::BigValue { .. } => &mut [],
         }
     }
 
@@ -151,7 +151,7 @@ impl CompactEntry {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
             Self::Counted { end, storage, .. } => &storage[..*end as usize],
-            Self::Shared { key, .. } => key,
+            Self::BigValue { key, .. } => key,
         }
     }
 
@@ -161,34 +161,34 @@ impl CompactEntry {
         match self {
             Self::Inline { end, .. } => usize::from(*end),
             Self::Heap { end, .. } | Self::Counted { end, .. } => *end as usize,
-            Self::Shared { key, .. } => key.len(),
+            Self::BigValue { key, .. } => key.len(),
         }
     }
 
     #[inline]
     pub(crate) fn big_value(&self) -> Option<&BigValue> {
-        if let Self::Shared { value, .. } = self { Some(value) } else { None }
+        if let Self::BigValue { value, .. } = self { Some(value) } else { None }
     }
 
     #[inline]
     pub(crate) fn big_value_mut(&mut self) -> Option<&mut BigValue> {
-        if let Self::Shared { value, .. } = self { Some(value) } else { None }
+        if let Self::BigValue { value, .. } = self { Some(value) } else { None }
     }
 
-    /// Takes the shared value out. The next call must be [`Self::set`] or [`Self::set_shared`].
+    /// Takes out the large collection or long string. The next call must be [`Self::set`] or [`Self::set_big_value`].
     pub(crate) fn take_shared(&mut self) -> Option<BigValue> {
         Some(mem::replace(self.big_value_mut()?, BigValue::String(LongString::new())))
     }
 
     /// Replaces the entry's value with a large collection or long string, and sets its expiry.
-    pub(crate) fn set_shared(&mut self, new: BigValue, new_expiry: u64) {
+    pub(crate) fn set_big_value(&mut self, new: BigValue, new_expiry: u64) {
         let new_kind =
             if let BigValue::Collection(large) = &new { Some(large.kind()) } else { None };
-        if let Self::Shared { kind, expiry, value, .. } = self {
+        if let Self::BigValue { kind, expiry, value, .. } = self {
             (*kind, *expiry, **value) = (new_kind, new_expiry, new);
         } else {
             let (database, key, value) = (self.database(), self.key().into(), Box::new(new));
-            *self = Self::Shared { kind: new_kind, database, expiry: new_expiry, key, value };
+            *self = Self::BigValue { kind: new_kind, database, expiry: new_expiry, key, value };
         }
     }
 
@@ -205,12 +205,12 @@ impl CompactEntry {
             Self::Heap { kind, end, expiry, storage, .. }
                 if !is_inline && (new..=max_capacity(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *expiry) = (new_kind, heap_len(new), new_expiry);
+                (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
             }
             Self::Counted { kind, end, expiry, storage, .. }
-                if is_unique(storage) && (new..=max_capacity(new)).contains(&storage.len()) =>
+                if is_sole_owner(storage) && (new..=max_capacity(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *expiry) = (new_kind, heap_len(new), new_expiry);
+                (*kind, *end, *expiry) = (new_kind, len_to_u32(new), new_expiry);
             }
             _ => {
                 let new = Self::new(new_kind, self.key(), content, new_expiry);
@@ -226,7 +226,7 @@ impl CompactEntry {
         match self {
             Self::Inline { bytes, .. } if is_inline => write_expiry(bytes, new),
             Self::Heap { expiry, .. } | Self::Counted { expiry, .. } if !is_inline => *expiry = new,
-            Self::Shared { expiry, .. } => *expiry = new,
+            Self::BigValue { expiry, .. } => *expiry = new,
             _ => self.rebuild(self.content().len(), new),
         }
     }
@@ -245,11 +245,11 @@ impl CompactEntry {
                     grow_storage(storage, max_capacity(new));
                 }
                 storage[old..new].copy_from_slice(tail);
-                *end = heap_len(new);
+                *end = len_to_u32(new);
             }
             Self::Counted { end, storage, .. } if new <= storage.len() => {
                 Rc::make_mut(storage)[old..new].copy_from_slice(tail);
-                *end = heap_len(new);
+                *end = len_to_u32(new);
             }
             _ => {
                 let parts = [self.key(), self.content(), tail];
@@ -264,12 +264,12 @@ impl CompactEntry {
         let new = self.key().len() + length;
         match self {
             Self::Heap { end, storage, .. } if storage.len() <= max_capacity(max_capacity(new)) => {
-                *end = heap_len(new);
+                *end = len_to_u32(new);
             }
             Self::Counted { end, storage, .. }
                 if storage.len() <= max_capacity(max_capacity(new)) =>
             {
-                *end = heap_len(new);
+                *end = len_to_u32(new);
             }
             _ => self.rebuild(length, expiry),
         }
@@ -285,7 +285,7 @@ impl CompactEntry {
     fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, capacity: usize) -> Self {
         let capacity = capacity.next_multiple_of(ALLOC_GRANULARITY);
         let (key, end) =
-            (heap_len(parts[0].len()), heap_len(parts.iter().map(|it| it.len()).sum()));
+            (len_to_u32(parts[0].len()), len_to_u32(parts.iter().map(|it| it.len()).sum()));
         if is_ref_counted(capacity) {
             let mut storage: Rc<[u8]> = iter::repeat_n(0, capacity).collect();
             parts.into_iter().fold(Rc::make_mut(&mut storage), |free, part| {
@@ -319,7 +319,7 @@ fn is_ref_counted(capacity: usize) -> bool {
 }
 
 #[inline]
-fn is_unique(storage: &Rc<[u8]>) -> bool {
+fn is_sole_owner(storage: &Rc<[u8]>) -> bool {
     Rc::strong_count(storage) == 1
 }
 
@@ -358,7 +358,7 @@ fn to_u8(length: usize) -> u8 {
 }
 
 #[inline]
-fn heap_len(length: usize) -> u32 {
+fn len_to_u32(length: usize) -> u32 {
     u32::try_from(length).expect("keys and values are bounded far below 4 GiB")
 }
 

@@ -173,7 +173,7 @@ impl ExpiryTree {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Meta, Name, Table};
+    use crate::table::{KeyMeta, Name, Table};
 
     #[test]
     fn a_table_tracks_its_next_entry_to_expire() {
@@ -183,7 +183,8 @@ mod tests {
                 let is_growing = step / 1_500 % 2 == 0;
                 let key = rng.u64(..keys).to_le_bytes();
                 // Use few distinct deadlines, so that many entries share one.
-                let (name, meta) = (Name::of_key(&key), Meta { version: 1, expiry: rng.u64(..9) });
+                let (name, meta) =
+                    (Name::of_key(&key), KeyMeta { version: 1, expiry: rng.u64(..9) });
                 match table.find(name.hash(), name) {
                     Some(at) if rng.u8(..8) == 0 => {
                         let entry = table.remove(at);
@@ -207,7 +208,8 @@ mod tests {
                 assert_eq!(table.first_deadline(), first.map_or(0, |it| it.deadline));
                 let first_fitting = all.into_iter().filter(|&it| filter(it)).min();
                 assert_eq!(table.first_expiry_where(&filter), first_fitting);
-                let any = table.random_expiring(rng.u64(..)).map(|at| table.entry(at).unwrap());
+                let any =
+                    table.random_expiring_entry(rng.u64(..)).map(|at| table.entry(at).unwrap());
                 assert_eq!(any.map(|it| it.expiry() != 0), first.map(|_| true));
             }
         }

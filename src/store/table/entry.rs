@@ -8,17 +8,17 @@ use super::compact::{BigValue, CompactEntry, EXPIRY_BYTES};
 use super::records;
 use crate::allocation::MemoryCost;
 use crate::collection::{
-    Collection, DiffCursor, Format, Kind, Large, LargeRef, PART_BYTES_MAX, Storage,
+    Collection, DiffCursor, Kind, Large, LargeRef, PART_BYTES_MAX, Storage, ValueFormat,
     encode_string_part, hash_of_string, keyed_hash,
 };
 use crate::encoding::content_hash;
 use crate::string::{LongString, StrRef, StringPart};
-use crate::tree::LazyFree;
+use crate::tree::LazyFreeHandle;
 
 /// Seed of the keys' hashes; their order in a table does not depend on it.
-const KEY_SEED: u64 = 0x51af_d7ed_558c_cd25;
+const KEY_HASH_SEED: u64 = 0x51af_d7ed_558c_cd25;
 
-const RECORD_SEED: u64 = 0x2545_f491_4f6c_dd1d;
+const RECORD_HASH_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 
 /// A key and its value, its version and, if it has one, its expiry.
 #[derive(Clone)]
@@ -34,15 +34,15 @@ const EXPIRES_BIT: u64 = 1 << 63;
 /// The flag that marks an entry as an internal record instead of a user key.
 const RECORD_BIT: u64 = 1 << 62;
 
-/// The exclusive upper bound of key versions, which no log reaches.
-pub const VERSION_END: u64 = RECORD_BIT;
+/// The exclusive upper bound of key versions. It is too large for any Raft log to reach in practice.
+pub const KEY_VERSION_END: u64 = RECORD_BIT;
 
 const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 
 /// A key's metadata: its version and expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Meta {
-    /// Identifies the log entry that last changed the key, in the group that owned the slot then. Below `VERSION_END`.
+pub struct KeyMeta {
+    /// Identifies the log entry that last changed the key, in the group that owned the slot then. Below `KEY_VERSION_END`.
     pub version: u64,
     /// The time on its slot's clock at which the key expires, in milliseconds since the Unix epoch. Zero means never.
     pub expiry: u64,
@@ -61,7 +61,7 @@ pub struct Name<'a> {
     /// The key's bytes.
     pub key: &'a [u8],
     /// Whether this names an internal record. Records have their own namespace, which clients cannot see.
-    pub is_record: bool,
+    pub is_internal: bool,
     /// The database number, or 0 for an internal record. See `indexes/databases.rs`.
     pub database: u8,
 }
@@ -69,11 +69,11 @@ pub struct Name<'a> {
 impl Entry {
     pub(super) const EMPTY: Self = Self { bytes: CompactEntry::EMPTY, version_and_flags: 0 };
 
-    pub(crate) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
+    pub(crate) fn new(name: Name<'_>, value: &[u8], meta: KeyMeta) -> Self {
         let bytes =
             CompactEntry::new(None, name.key, value, meta.expiry).with_database(name.database);
         let mut entry =
-            Self { bytes, version_and_flags: if name.is_record { RECORD_BIT } else { 0 } };
+            Self { bytes, version_and_flags: if name.is_internal { RECORD_BIT } else { 0 } };
         entry.set_version_and_flags(meta);
         entry
     }
@@ -100,7 +100,7 @@ impl Entry {
     /// Returns the key together with its database and record flag.
     #[inline]
     pub fn name(&self) -> Name<'_> {
-        Name { key: self.key(), is_record: self.is_record(), database: self.bytes.database() }
+        Name { key: self.key(), is_internal: self.is_record(), database: self.bytes.database() }
     }
 
     /// Returns whether this is a user key stored under database number `stored`.
@@ -111,8 +111,8 @@ impl Entry {
 
     /// Returns the entry's version and expiry.
     #[inline]
-    pub const fn meta(&self) -> Meta {
-        Meta { version: self.version_and_flags & (VERSION_END - 1), expiry: self.expiry() }
+    pub const fn meta(&self) -> KeyMeta {
+        KeyMeta { version: self.version_and_flags & (KEY_VERSION_END - 1), expiry: self.expiry() }
     }
 
     /// Returns the entry's expiry time, or 0 if it has none.
@@ -143,7 +143,8 @@ impl Entry {
         Deadlines { expiry: self.expiry(), first_field: self.first_field_deadline() }
     }
 
-    /// Returns the value if it is a hash with expiring fields. Excludes records, whose deadlines use another slot's clock.
+    /// Returns the value if it is a hash with expiring fields. Excludes internal records, whose deadlines use another
+    /// slot's clock.
     #[inline]
     pub(crate) fn expiring_hash(&self) -> Option<&Large> {
         self.as_large()
@@ -164,12 +165,13 @@ impl Entry {
     /// Returns the combined size of the key, value and expiry, in bytes.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.raw_len() + if self.version_and_flags & EXPIRES_BIT == 0 { 0 } else { EXPIRY_BYTES }
+        self.key_value_len()
+            + if self.version_and_flags & EXPIRES_BIT == 0 { 0 } else { EXPIRY_BYTES }
     }
 
     /// Returns the combined size of the key and value, in bytes.
     #[inline]
-    pub(super) fn raw_len(&self) -> usize {
+    pub(super) fn key_value_len(&self) -> usize {
         self.bytes.len()
     }
 
@@ -198,12 +200,12 @@ impl Entry {
 
     /// Replaces the value, version and expiry.
     #[inline]
-    pub(crate) fn set(&mut self, value: &[u8], meta: Meta) {
+    pub(crate) fn set(&mut self, value: &[u8], meta: KeyMeta) {
         self.set_with_kind(None, value, meta);
     }
 
     #[inline]
-    fn set_with_kind(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
+    fn set_with_kind(&mut self, kind: Option<Kind>, value: &[u8], meta: KeyMeta) {
         self.bytes.set(kind, value, meta.expiry);
         self.set_version_and_flags(meta);
     }
@@ -256,7 +258,7 @@ impl Entry {
         match self.bytes.big_value() {
             None => MemoryCost::default(),
             Some(BigValue::Collection(large)) => large.memory_cost(),
-            Some(BigValue::String(string)) => MemoryCost::uniform(string.memory_bytes()),
+            Some(BigValue::String(string)) => MemoryCost::same_as_legacy(string.memory_bytes()),
         }
     }
 
@@ -287,58 +289,71 @@ impl Entry {
     pub(crate) fn set_collection(
         &mut self,
         collection: Collection<'_>,
-        meta: Meta,
-        lazy_free: LazyFree,
+        meta: KeyMeta,
+        lazy_free: LazyFreeHandle,
     ) {
         let kind = collection.kind();
         match collection.into_storage() {
             Storage::Packed(bytes) => self.set_with_kind(Some(kind), &bytes, meta),
-            Storage::Large(large) => self.set_large(Large::clone(&large), meta, lazy_free),
+            Storage::Large(large) => {
+                self.set_large_collection(Large::clone(&large), meta, lazy_free);
+            }
         }
     }
 
-    fn set_large(&mut self, mut large: Large, meta: Meta, lazy_free: LazyFree) {
+    fn set_large_collection(&mut self, mut large: Large, meta: KeyMeta, lazy_free: LazyFreeHandle) {
         large.set_lazy_free(lazy_free);
-        self.bytes.set_shared(BigValue::Collection(large), meta.expiry);
+        self.bytes.set_big_value(BigValue::Collection(large), meta.expiry);
         self.set_version_and_flags(meta);
     }
 
     /// Sets the value to a string longer than [`Name::short_string_max`].
-    pub(crate) fn set_long(&mut self, mut string: LongString, meta: Meta, lazy_free: LazyFree) {
+    pub(crate) fn set_long(
+        &mut self,
+        mut string: LongString,
+        meta: KeyMeta,
+        lazy_free: LazyFreeHandle,
+    ) {
         string.set_lazy_free(lazy_free);
-        self.bytes.set_shared(BigValue::String(string), meta.expiry);
+        self.bytes.set_big_value(BigValue::String(string), meta.expiry);
         self.set_version_and_flags(meta);
     }
 
     /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_part).
-    pub fn from_part(format: Format, value: &[u8]) -> Self {
+    pub fn from_part(format: ValueFormat, value: &[u8]) -> Self {
         Self::from_parts([(format, value)])
     }
 
     /// Creates an entry without a key from the segments of a value's transfer encoding.
-    pub fn from_parts<'a>(parts: impl IntoIterator<Item = (Format, &'a [u8])>) -> Self {
+    pub fn from_parts<'a>(parts: impl IntoIterator<Item = (ValueFormat, &'a [u8])>) -> Self {
         let mut entry = Self::EMPTY;
         for (format, value) in parts {
-            entry.load(format, value, Meta::default(), LazyFree::default());
+            entry.load(format, value, KeyMeta::default(), LazyFreeHandle::default());
         }
         entry
     }
 
     /// Loads a value, or a further part of it, from a snapshot or slot transfer.
-    pub(crate) fn load(&mut self, format: Format, value: &[u8], meta: Meta, lazy_free: LazyFree) {
+    pub(crate) fn load(
+        &mut self,
+        format: ValueFormat,
+        value: &[u8],
+        meta: KeyMeta,
+        lazy_free: LazyFreeHandle,
+    ) {
         let existing = if format.is_continuation() { self.bytes.take_shared() } else { None };
         match format {
-            Format::String => self.set(value, meta),
-            Format::Packed(kind) => self.set_with_kind(Some(kind), value, meta),
-            Format::FirstPart(kind) | Format::NextPart(kind) => {
+            ValueFormat::String => self.set(value, meta),
+            ValueFormat::Packed(kind) => self.set_with_kind(Some(kind), value, meta),
+            ValueFormat::FirstPart(kind) | ValueFormat::NextPart(kind) => {
                 let mut large = match existing {
                     Some(BigValue::Collection(existing)) if existing.kind() == kind => existing,
                     _ => Large::new(kind),
                 };
                 large.apply_part(value);
-                self.set_large(large, meta, lazy_free);
+                self.set_large_collection(large, meta, lazy_free);
             }
-            Format::FirstStringPart | Format::NextStringPart => {
+            ValueFormat::FirstStringPart | ValueFormat::NextStringPart => {
                 let mut string = match existing {
                     Some(BigValue::String(existing)) => existing,
                     _ => LongString::new(),
@@ -357,7 +372,7 @@ impl Entry {
         earlier: Option<&Self>,
         at: DiffCursor,
         about_bytes: usize,
-    ) -> (Format, Cow<'_, [u8]>, Option<DiffCursor>) {
+    ) -> (ValueFormat, Cow<'_, [u8]>, Option<DiffCursor>) {
         let (format, part, next) = match self.bytes.big_value() {
             None => return (self.value_encoding(), self.embedded_value().into(), None),
             Some(BigValue::Collection(large)) => {
@@ -372,13 +387,13 @@ impl Entry {
 
     /// Returns the encoding form of a short string or small collection.
     #[inline]
-    fn value_encoding(&self) -> Format {
-        self.kind().map_or(Format::String, Format::Packed)
+    fn value_encoding(&self) -> ValueFormat {
+        self.kind().map_or(ValueFormat::String, ValueFormat::Packed)
     }
 
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
         self.bytes.append(tail, self.expiry());
-        self.set_version_and_flags(Meta { version, ..self.meta() });
+        self.set_version_and_flags(KeyMeta { version, ..self.meta() });
     }
 
     pub(crate) fn truncate(&mut self, length: usize, version: u64) {
@@ -398,18 +413,18 @@ impl Entry {
         self.set_version(version);
     }
 
-    pub(crate) fn set_meta(&mut self, meta: Meta) {
+    pub(crate) fn set_meta(&mut self, meta: KeyMeta) {
         self.bytes.set_expiry(meta.expiry);
         self.set_version_and_flags(meta);
     }
 
     pub(crate) fn set_version(&mut self, version: u64) {
-        self.set_version_and_flags(Meta { version, ..self.meta() });
+        self.set_version_and_flags(KeyMeta { version, ..self.meta() });
     }
 
     #[inline]
-    fn set_version_and_flags(&mut self, Meta { version, expiry }: Meta) {
-        assert!(version < VERSION_END, "version {version}");
+    fn set_version_and_flags(&mut self, KeyMeta { version, expiry }: KeyMeta) {
+        assert!(version < KEY_VERSION_END, "version {version}");
         let expires = if expiry == 0 { 0 } else { EXPIRES_BIT };
         self.version_and_flags = version | expires | self.version_and_flags & RECORD_BIT;
     }
@@ -457,8 +472,8 @@ impl Entry {
     /// Returns the contribution of the version and expiry to the content hash.
     #[inline]
     pub(crate) fn meta_hash(&self, hash: u64) -> u64 {
-        let Meta { version, expiry } = self.meta();
-        content_hash::of_meta(hash, version, expiry)
+        let KeyMeta { version, expiry } = self.meta();
+        content_hash::of_key_meta(hash, version, expiry)
     }
 
     /// Returns whether `other`, an entry with the same name, has the same value, version and expiry.
@@ -488,13 +503,13 @@ impl<'a> Name<'a> {
     /// Returns the name of a user key in database 0.
     #[inline]
     pub const fn of_key(key: &'a [u8]) -> Self {
-        Self { key, is_record: false, database: 0 }
+        Self { key, is_internal: false, database: 0 }
     }
 
     /// Returns the name of an internal record.
     #[inline]
     pub const fn of_record(key: &'a [u8]) -> Self {
-        Self { key, is_record: true, database: 0 }
+        Self { key, is_internal: true, database: 0 }
     }
 
     /// Decodes an entry name that [`Self::write`] encoded.
@@ -526,18 +541,21 @@ impl<'a> Name<'a> {
     #[inline]
     pub const fn flags(&self) -> u8 {
         match self.database {
-            _ if self.is_record => Self::RECORD_FLAG,
+            _ if self.is_internal => Self::RECORD_FLAG,
             0 => 0,
             _ => Self::DATABASE_FLAG,
         }
     }
 
-    /// Returns what a snapshot or transfer record adds to the content hash, assuming that it replaces nothing.
-    pub fn record_hash(&self, format: Format, value: &[u8], meta: Meta) -> u64 {
+    /// Returns how much loading this serialized value adds to the table's content hash, if it replaces nothing.
+    pub fn record_hash(&self, format: ValueFormat, value: &[u8], meta: KeyMeta) -> u64 {
         let key = self.hash();
-        let Meta { version, expiry } = meta;
-        let stamp =
-            if format.is_continuation() { 0 } else { content_hash::of_meta(key, version, expiry) };
+        let KeyMeta { version, expiry } = meta;
+        let stamp = if format.is_continuation() {
+            0
+        } else {
+            content_hash::of_key_meta(key, version, expiry)
+        };
         format.hash(key, value).wrapping_add(stamp)
     }
 
@@ -545,19 +563,20 @@ impl<'a> Name<'a> {
     /// versions 1 to 3 are within it, so they keep their hashes and formats.
     #[inline]
     pub(crate) const fn short_string_max(&self) -> usize {
-        if self.is_record { PART_BYTES_MAX } else { VALUE_MAX }
+        if self.is_internal { PART_BYTES_MAX } else { VALUE_MAX }
     }
 
     /// Returns whether this names a transient record, such as that of a `WATCH`, a blocked client or a lock.
     pub fn is_transient(&self) -> bool {
-        self.is_record && records::is_transient(self.key)
+        self.is_internal && records::is_transient_record(self.key)
     }
 
     /// Returns the name's hash, which is used for lookups and seeds the content hash.
     #[inline]
     pub fn hash(&self) -> u64 {
-        let seed = if self.is_record { RECORD_SEED } else { KEY_SEED };
-        content_hash::of_bytes(seed, self.key) ^ u64::from(self.database).wrapping_mul(RECORD_SEED)
+        let seed = if self.is_internal { RECORD_HASH_SEED } else { KEY_HASH_SEED };
+        content_hash::of_bytes(seed, self.key)
+            ^ u64::from(self.database).wrapping_mul(RECORD_HASH_SEED)
     }
 }
 

@@ -26,10 +26,10 @@ const V3_KEY_OVERHEAD: u64 = 72;
     reason = "twice in every write, and the parts share their branches"
 )]
 pub fn entry_cost(entry: &Entry) -> MemoryCost {
-    let mut own = MemoryCost::uniform(KEY_OVERHEAD);
+    let mut own = MemoryCost::same_as_legacy(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
         let (actual, legacy) =
-            (allocated_size(entry.raw_len() as u64), allocated_size(entry.len() as u64));
+            (allocated_size(entry.key_value_len() as u64), allocated_size(entry.len() as u64));
         own = own + MemoryCost { actual, legacy };
     }
     if entry.expiry() != 0 {
@@ -53,13 +53,16 @@ pub fn v3_memory_cost(entry: &Entry) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Meta, Name};
+    use crate::table::{KeyMeta, Name};
 
     #[test]
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
-            let MemoryCost { actual, legacy } =
-                entry_cost(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
+            let MemoryCost { actual, legacy } = entry_cost(&Entry::new(
+                Name::of_key(&[1; 16]),
+                value,
+                KeyMeta { version: 1, expiry },
+            ));
             [actual, legacy]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);

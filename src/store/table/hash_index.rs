@@ -14,7 +14,7 @@ use std::convert::identity;
 use std::mem;
 
 /// The most buckets of an index with 16-bit hashes. This leaves three hash bits to distinguish keys in a bucket.
-const NARROW_BUCKETS_MAX: usize = 1 << 13;
+const HASH16_BUCKETS_MAX: usize = 1 << 13;
 
 /// Maps a key's hash to its position in the table's entry vector.
 #[derive(Clone, Default)]
@@ -37,7 +37,7 @@ impl HashIndex {
     #[inline]
     pub(crate) fn find(&self, hash: u32, matches: impl Fn(usize) -> bool) -> Option<usize> {
         let mask = self.buckets().checked_sub(1)?;
-        let hash = if self.is_narrow() { hash & 0xffff } else { hash };
+        let hash = if self.has_16_bit_hashes() { hash & 0xffff } else { hash };
         let mut at = hash as usize & mask;
         loop {
             let bucket = self.get(at);
@@ -60,7 +60,7 @@ impl HashIndex {
     pub(crate) fn push(&mut self, hash: u32, hash_at: impl Fn(usize) -> u32) {
         if (self.used_buckets + 1) * 4 > self.buckets() * 3 {
             let buckets = ((self.used_buckets + 1) * 2).next_power_of_two();
-            if self.is_narrow() && buckets > NARROW_BUCKETS_MAX {
+            if self.has_16_bit_hashes() && buckets > HASH16_BUCKETS_MAX {
                 let rehash = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
                 self.resize(buckets, rehash);
             } else {
@@ -140,7 +140,7 @@ impl HashIndex {
     }
 
     fn resize(&mut self, buckets: usize, convert: impl Fn(Bucket) -> Bucket) {
-        let words = vec![0; if buckets <= NARROW_BUCKETS_MAX { buckets } else { 2 * buckets }];
+        let words = vec![0; if buckets <= HASH16_BUCKETS_MAX { buckets } else { 2 * buckets }];
         let old = mem::replace(self, Self { words, used_buckets: self.used_buckets });
         for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
             self.insert_bucket(convert(bucket));
@@ -158,18 +158,18 @@ impl HashIndex {
     }
 
     #[inline]
-    const fn is_narrow(&self) -> bool {
-        self.words.len() <= NARROW_BUCKETS_MAX
+    const fn has_16_bit_hashes(&self) -> bool {
+        self.words.len() <= HASH16_BUCKETS_MAX
     }
 
     #[inline]
     pub(crate) const fn buckets(&self) -> usize {
-        if self.is_narrow() { self.words.len() } else { self.words.len() / 2 }
+        if self.has_16_bit_hashes() { self.words.len() } else { self.words.len() / 2 }
     }
 
     #[inline]
     fn get(&self, at: usize) -> Bucket {
-        if self.is_narrow() {
+        if self.has_16_bit_hashes() {
             Bucket { hash: self.words[at] & 0xffff, entry: self.words[at] >> 16 }
         } else {
             Bucket { hash: self.words[2 * at], entry: self.words[2 * at + 1] }
@@ -178,7 +178,7 @@ impl HashIndex {
 
     #[inline]
     fn set(&mut self, at: usize, Bucket { hash, entry }: Bucket) {
-        if self.is_narrow() {
+        if self.has_16_bit_hashes() {
             self.words[at] = entry << 16 | hash & 0xffff;
         } else {
             (self.words[2 * at], self.words[2 * at + 1]) = (hash, entry);
@@ -228,7 +228,7 @@ mod tests {
                 }
                 index.maybe_shrink();
             }
-            assert_eq!(index.is_narrow(), is_narrow, "{size}");
+            assert_eq!(index.has_16_bit_hashes(), is_narrow, "{size}");
             assert_complete(&index, &hashes);
         }
     }

@@ -6,7 +6,7 @@ use sunstar_base::call::split_argument;
 use super::entry::Name;
 
 /// Limits of the search for a call's key. A script's key comes after about a dozen other arguments.
-const ARGUMENTS_MAX: usize = 16;
+const SCANNED_ARGS_MAX: usize = 16;
 const KEY_BYTES_MAX: usize = 128;
 
 /// A key's precomputed slot and hash.
@@ -33,12 +33,12 @@ impl Location {
     }
 }
 
-/// Returns up to `ARGUMENTS_MAX` leading arguments of a call, stopping at a truncated one.
+/// Returns up to `SCANNED_ARGS_MAX` leading arguments of a call, stopping at a truncated one.
 pub(crate) fn leading_arguments(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
     let next = move || {
         let argument;
         (argument, call) = split_argument(call)?;
         Some(argument)
     };
-    std::iter::from_fn(next).take(ARGUMENTS_MAX)
+    std::iter::from_fn(next).take(SCANNED_ARGS_MAX)
 }

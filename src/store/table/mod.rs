@@ -32,7 +32,7 @@ pub use self::chunks::CHUNK_LEN;
 pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
 pub(crate) use self::deadlines::ExpiryKey;
 pub(crate) use self::entry::Deadlines;
-pub use self::entry::{Entry, Meta, Name, VERSION_END};
+pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
 pub use self::footprint::{entry_cost, v3_memory_cost};
 pub use self::location::Location;
 pub(crate) use self::location::leading_arguments;
@@ -250,7 +250,7 @@ impl Table {
     }
 
     /// Adds a key that is not there yet; returns its position.
-    pub(crate) fn push(&mut self, name: Name<'_>, value: &[u8], meta: Meta) -> usize {
+    pub(crate) fn push(&mut self, name: Name<'_>, value: &[u8], meta: KeyMeta) -> usize {
         self.push_entry(Entry::new(name, value, meta))
     }
 
@@ -259,7 +259,7 @@ impl Table {
         let position = self.len();
         match self {
             Self::Small(small) if position < SMALL_TABLE_KEYS_MAX => {
-                Rc::make_mut(small).push(entry)
+                Rc::make_mut(small).push(entry);
             }
             Self::Small(small) => {
                 let mut indexed = IndexedTable { totals: small.totals, ..IndexedTable::default() };
@@ -382,7 +382,7 @@ impl Table {
     }
 
     /// Returns the position of a random expiring entry, chosen by the given random number.
-    pub(crate) fn random_expiring(&self, draw: u64) -> Option<usize> {
+    pub(crate) fn random_expiring_entry(&self, draw: u64) -> Option<usize> {
         let block = match self {
             Self::Small(_) => 0,
             Self::Indexed(indexed) => indexed.deadlines.random_block(draw)?,
@@ -509,16 +509,16 @@ const fn hash_fingerprint(hash: u32) -> u8 {
 mod tests {
     use super::*;
 
-    const SAMPLE_META: Meta = Meta { version: 1, expiry: 0 };
+    const SAMPLE_META: KeyMeta = KeyMeta { version: 1, expiry: 0 };
 
     /// A reference model: a plain vector in the table's order, searched linearly.
-    type Model = Vec<(Vec<u8>, Vec<u8>)>;
+    type ReferenceTable = Vec<(Vec<u8>, Vec<u8>)>;
 
     #[test]
     fn keeps_the_order_of_a_plain_vector() {
         for keys in [4, 12, 40, 700] {
             let mut rng = fastrand::Rng::with_seed(keys);
-            let (mut table, mut model) = (Table::new(), Model::default());
+            let (mut table, mut model) = (Table::new(), ReferenceTable::default());
             for step in 0..6_000 {
                 // Alternate between growing and shrinking the table, so that its index is built, shrunk and emptied.
                 let growing = step / 1_500 % 2 == 0;

@@ -9,7 +9,7 @@ use sunstar_base::locked_key::{LockedKey, bytes_of};
 pub(crate) const WATCH_PREFIX: u8 = b'?';
 
 /// The name prefix of a call, reply or value that is stored temporarily for a chunked transfer.
-pub const STAGED_PREFIX: u8 = b'&';
+pub const STAGED_DATA_PREFIX: u8 = b'&';
 
 /// The name prefix of a blocked client's record.
 pub const WAITER_PREFIX: u8 = b'!';
@@ -35,13 +35,13 @@ pub const KEY_LOCK_PREFIX: u8 = b'@';
 /// The name of the cluster's function libraries. It holds a tag that changes with the content, then the libraries.
 pub const LIBRARIES_RECORD: &[u8] = b"$libraries";
 
-/// Returns whether the record is transient: a watch mark, waiter, staged chunk, transaction record or lock.
-pub(crate) fn is_transient(name: &[u8]) -> bool {
+/// Returns whether an internal record is temporary: for a `WATCH`, blocked client, transfer, transaction or lock.
+pub(crate) fn is_transient_record(name: &[u8]) -> bool {
     matches!(
         name,
         [
             WATCH_PREFIX
-                | STAGED_PREFIX
+                | STAGED_DATA_PREFIX
                 | WAITER_PREFIX
                 | WAIT_QUEUE_PREFIX
                 | PREPARE
@@ -61,9 +61,9 @@ pub fn decision_name(nonce: u64) -> [u8; 9] {
     name
 }
 
-/// Returns the record name of staged value `number` of the transaction `nonce`.
+/// Returns the name of the record that temporarily holds large value `number` of the transaction with ID `nonce`.
 pub fn staged_value_name(nonce: u64, number: u32) -> Vec<u8> {
-    [&[STAGED_PREFIX][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
+    [&[STAGED_DATA_PREFIX][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
 }
 
 /// Returns the name of the prepare record of one slot, or of a range that ends at `last`.

@@ -21,7 +21,7 @@
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
-use super::piece::{Change, Header, mark_last_piece};
+use super::piece::{EntryChange, PieceHeader, mark_last_piece};
 use crate::collection::DiffCursor;
 use crate::slots::{HasTables, unshared_bytes};
 use crate::table::Table;
@@ -44,9 +44,9 @@ impl SlotExport {
         Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
     }
 
-    /// Returns this export with its memory accounted under `rules`.
+    /// Returns this export, set to estimate memory use by the formula of the cluster version `rules`.
     #[must_use]
-    pub fn with_rules(self, rules: Rules) -> Self {
+    pub fn with_memory_rules(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
@@ -55,7 +55,7 @@ impl SlotExport {
         Self::new(slot, table.map_or_else(Table::new, Table::clone), false, WallTime(0))
     }
 
-    /// Returns whether the slot was frozen, so that this is its final content.
+    /// Returns whether the slot was frozen for migration when exported, so that this export is its final content.
     pub const fn is_frozen(&self) -> bool {
         self.is_frozen
     }
@@ -95,20 +95,20 @@ impl SlotExport {
 #[derive(Clone)]
 pub struct SlotPieces {
     /// The header of the next chunk.
-    header: Header,
-    /// The content that the destination has before this round.
+    header: PieceHeader,
+    /// The slot's content that the destination already has. Only the differences from it are sent.
     old_table: Table,
-    /// The content that the destination has after this round.
+    /// The slot's content that the destination will have once it has applied all these chunks.
     new_table: Table,
-    /// Where the diff continues, or `None` after the last chunk.
-    position: Option<Scan>,
+    /// Where the comparison of the old and new table resumes, or `None` after the last chunk.
+    position: Option<DiffPhase>,
 }
 
 #[derive(Clone, Copy)]
-enum Scan {
-    /// Checks whether the two tables share this block.
-    Compare(usize),
-    /// Scans the old table from this block and offset, for keys that were removed.
+enum DiffPhase {
+    /// The export checks whether the old and new table share this block, which is then unchanged and skipped.
+    CompareBlock(usize),
+    /// The export is scanning the previously sent table for removed keys, starting at this block and offset.
     OldKeys(usize, usize),
     /// Scans the new table from this block and offset, for keys that were added or changed.
     NewKeys(usize, usize, DiffCursor),
@@ -120,9 +120,17 @@ impl SlotPieces {
             new_table.clone();
         let [old_hash, new_hash] = [&old_table, &new_table].map(|it| it.totals().content_hash);
         let is_last = false;
-        let header =
-            Header { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time };
-        Self { header, old_table, new_table, position: Some(Scan::Compare(0)) }
+        let header = PieceHeader {
+            slot,
+            is_last,
+            is_final,
+            import_id,
+            sequence,
+            old_hash,
+            new_hash,
+            slot_time,
+        };
+        Self { header, old_table, new_table, position: Some(DiffPhase::CompareBlock(0)) }
     }
 
     /// Returns the sequence number of the next chunk.
@@ -130,7 +138,7 @@ impl SlotPieces {
         self.header.sequence
     }
 
-    /// Estimates the memory that this round retains beyond the live tables of `owner`.
+    /// Estimates the memory that this export's table snapshots keep alive beyond the live tables of `owner`.
     pub fn retained_bytes(&self, owner: &impl HasTables) -> u64 {
         let present = owner.slot_tables().table(self.header.slot);
         unshared_bytes(&self.old_table, Some(&self.new_table))
@@ -154,8 +162,9 @@ impl SlotPieces {
         {
             self.position =
                 self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
-            // A value that stops part-way has exhausted this chunk's size or work budget.
-            if matches!(self.position, Some(Scan::NewKeys(.., at)) if at != DiffCursor::default()) {
+            // End the chunk if a large value was only partly encoded, because a size or comparison limit was reached.
+            if matches!(self.position, Some(DiffPhase::NewKeys(.., at)) if at != DiffCursor::default())
+            {
                 break;
             }
         }
@@ -167,37 +176,41 @@ impl SlotPieces {
         Some(piece)
     }
 
-    /// Writes at most one record, and returns the next diff position.
-    fn write_next(&self, next: Scan, budget: usize, out: &mut Vec<u8>) -> Option<Scan> {
+    /// Encodes at most one change between the old and new table. Returns where to resume comparing, or `None` if done.
+    fn write_next(&self, next: DiffPhase, budget: usize, out: &mut Vec<u8>) -> Option<DiffPhase> {
         let (from, to) = (&self.old_table, &self.new_table);
         match next {
-            Scan::Compare(block) if block >= from.block_count().max(to.block_count()) => None,
-            Scan::Compare(block) if from.shares_block(to, block) => Some(Scan::Compare(block + 1)),
-            Scan::Compare(block) => Some(Scan::OldKeys(block, 0)),
-            Scan::OldKeys(block, at) => {
+            DiffPhase::CompareBlock(block) if block >= from.block_count().max(to.block_count()) => {
+                None
+            }
+            DiffPhase::CompareBlock(block) if from.shares_block(to, block) => {
+                Some(DiffPhase::CompareBlock(block + 1))
+            }
+            DiffPhase::CompareBlock(block) => Some(DiffPhase::OldKeys(block, 0)),
+            DiffPhase::OldKeys(block, at) => {
                 let Some(entry) = from.block(block).get(at) else {
-                    return Some(Scan::NewKeys(block, 0, DiffCursor::default()));
+                    return Some(DiffPhase::NewKeys(block, 0, DiffCursor::default()));
                 };
                 let name = entry.name();
                 if to.get(name).is_none() {
-                    Change::Remove { name }.write(out);
+                    EntryChange::Remove { name }.write(out);
                 }
-                Some(Scan::OldKeys(block, at + 1))
+                Some(DiffPhase::OldKeys(block, at + 1))
             }
-            Scan::NewKeys(block, at, progress) => {
+            DiffPhase::NewKeys(block, at, progress) => {
                 let Some(entry) = to.block(block).get(at) else {
-                    return Some(Scan::Compare(block + 1));
+                    return Some(DiffPhase::CompareBlock(block + 1));
                 };
                 let name = entry.name();
                 let old = from.get(name);
                 if !old.is_some_and(|old| old.has_same_content(entry)) {
                     let (format, value, rest) = entry.encode_part(old, progress, budget);
-                    Change::Put { name, meta: entry.meta(), format, value: &value }.write(out);
+                    EntryChange::Put { name, meta: entry.meta(), format, value: &value }.write(out);
                     if let Some(rest) = rest {
-                        return Some(Scan::NewKeys(block, at, rest));
+                        return Some(DiffPhase::NewKeys(block, at, rest));
                     }
                 }
-                Some(Scan::NewKeys(block, at + 1, DiffCursor::default()))
+                Some(DiffPhase::NewKeys(block, at + 1, DiffCursor::default()))
             }
         }
     }

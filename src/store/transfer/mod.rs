@@ -9,7 +9,8 @@ mod streamed_slot;
 pub use self::error::SlotError;
 pub use self::export::{SlotExport, SlotPieces};
 pub use self::piece::{
-    Change, Header, Piece, PieceAddress, PieceError, format_of, round_base_hash, set_time,
+    EntryChange, Piece, PieceError, PieceHeader, RoutingHeader, backup_base_hash, format_version,
+    set_slot_time,
 };
 pub use self::slot_content::{PieceSummary, SlotContent};
 pub use self::streamed_slot::{PieceSource, StreamedSlot};

@@ -5,10 +5,10 @@
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
 
-use crate::collection::{Format, PART_BYTES_MAX};
+use crate::collection::{PART_BYTES_MAX, ValueFormat};
 use crate::encoding::{Reader, UnexpectedEnd};
 use crate::table::records::WAITER_PREFIX;
-use crate::table::{Meta, Name, VERSION_END};
+use crate::table::{KEY_VERSION_END, KeyMeta, Name};
 
 const OLDEST_FORMAT: u16 = 2;
 
@@ -26,11 +26,11 @@ const FORMAT_V6: u16 = 6;
 
 const FLAGS_OFFSET: usize = 4;
 
-const TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
+const SLOT_TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
 
 const LAST_PIECE_FLAG: u8 = 1;
 
-/// The header flag of a round that was exported from a frozen slot.
+/// The header flag for chunks of a migration's final copy pass, which is exported after the slot is frozen.
 const FINAL_ROUND_FLAG: u8 = 2;
 
 /// The type tags of the records in a chunk of slot data.
@@ -84,12 +84,12 @@ impl From<UnexpectedEnd> for PieceError {
 
 /// The header of a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct PieceHeader {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// Whether this is the last chunk of its transfer round.
     pub is_last: bool,
-    /// Whether the source slot was frozen when this round was exported.
+    /// Whether the chunk belongs to the final copy of the slot, which is exported after the source has frozen it.
     pub is_final: bool,
     /// The log index that identifies the migration at the destination.
     pub import_id: Index,
@@ -103,7 +103,7 @@ pub struct Header {
     pub slot_time: WallTime,
 }
 
-impl Header {
+impl PieceHeader {
     /// Encodes the header without `is_last`, which [`mark_last_piece`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
@@ -137,7 +137,7 @@ impl Header {
 
 /// The header fields needed to forward a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PieceAddress {
+pub struct RoutingHeader {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// The log index that identifies the migration at the destination.
@@ -150,26 +150,26 @@ pub struct PieceAddress {
     pub is_final: bool,
 }
 
-impl PieceAddress {
+impl RoutingHeader {
     /// Parses only the header of a chunk.
     ///
     /// # Errors
     /// If the header is malformed.
     pub fn parse(piece: &[u8]) -> Result<Self, PieceError> {
-        let Header { slot, is_last, is_final, import_id, sequence, .. } =
-            Header::read(&mut Reader(piece))?;
+        let PieceHeader { slot, is_last, is_final, import_id, sequence, .. } =
+            PieceHeader::read(&mut Reader(piece))?;
         Ok(Self { slot, import_id, sequence, completes_slot: is_last && is_final, is_final })
     }
 }
 
-/// If `piece` is the first chunk of a backup round, returns the content hash that the round starts from (0: empty).
-pub fn round_base_hash(piece: &[u8]) -> Option<u64> {
-    let header = Header::read(&mut Reader(piece)).ok()?;
+/// If `piece` is the first chunk of a backup round, returns the hash of the content that it builds on (0: empty).
+pub fn backup_base_hash(piece: &[u8]) -> Option<u64> {
+    let header = PieceHeader::read(&mut Reader(piece)).ok()?;
     (header.sequence == 0).then_some(header.old_hash)
 }
 
 /// Returns the format version that an encoded chunk declares.
-pub fn format_of(piece: &[u8]) -> Option<u16> {
+pub fn format_version(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
@@ -178,42 +178,42 @@ pub(crate) fn mark_last_piece(piece: &mut [u8]) {
 }
 
 /// Overwrites the timestamp in an encoded chunk.
-pub fn set_time(piece: &mut [u8], time: WallTime) {
-    piece[TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
+pub fn set_slot_time(piece: &mut [u8], time: WallTime) {
+    piece[SLOT_TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
 }
 
 /// A change to one key in a slot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
+pub enum EntryChange<'a> {
     /// Sets the key's value, or applies a part of it.
     Put {
         /// The key to set.
         name: Name<'a>,
         /// The key's version and expiry.
-        meta: Meta,
+        meta: KeyMeta,
         /// The encoding of `value`.
-        format: Format,
+        format: ValueFormat,
         /// The encoded value, or a part of it.
         value: &'a [u8],
     },
-    /// Removes the key.
+    /// Removes a key from the destination's copy of the slot.
     Remove {
         /// The key to remove.
         name: Name<'a>,
     },
 }
 
-impl<'a> Change<'a> {
+impl<'a> EntryChange<'a> {
     /// Appends this change to an encoded chunk, raising the chunk's format version if needed.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let length = |length: usize| {
             let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
             length.to_le_bytes()
         };
-        let format = self.min_format().max(format_of(out).expect("the header is written"));
+        let format = self.min_format().max(format_version(out).expect("the header is written"));
         out[..2].copy_from_slice(&format.to_le_bytes());
         match *self {
-            Self::Put { name, meta: Meta { version, expiry }, format: value_format, value } => {
+            Self::Put { name, meta: KeyMeta { version, expiry }, format: value_format, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };
                 out.extend_from_slice(&[PUT_TAG, name.flags() | expires | value_format.flags()]);
                 out.extend_from_slice(&length(name.written_len()));
@@ -237,7 +237,7 @@ impl<'a> Change<'a> {
         let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
         let [kind, flags] = reader.take_array()?;
         let known = match kind {
-            PUT_TAG if is_typed => Name::FLAGS_MASK | EXPIRES_FLAG | Format::FLAGS_MASK,
+            PUT_TAG if is_typed => Name::FLAGS_MASK | EXPIRES_FLAG | ValueFormat::FLAGS_MASK,
             PUT_TAG => Name::RECORD_FLAG | EXPIRES_FLAG,
             REMOVE_TAG if is_typed => Name::FLAGS_MASK,
             REMOVE_TAG => Name::RECORD_FLAG,
@@ -253,22 +253,24 @@ impl<'a> Change<'a> {
         if kind == REMOVE_TAG {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
-        let is_string = !is_typed || flags & (Name::RECORD_FLAG | Format::FLAGS_MASK) == 0;
+        let is_string = !is_typed || flags & (Name::RECORD_FLAG | ValueFormat::FLAGS_MASK) == 0;
         let value_length = read_length(reader, if is_string { VALUE_MAX } else { PART_BYTES_MAX })?;
         let version = reader.u64()?;
         let expiry = if flags & EXPIRES_FLAG == 0 { 0 } else { reader.u64()? };
-        if version >= VERSION_END || (flags & EXPIRES_FLAG != 0) != (expiry != 0) {
+        if version >= KEY_VERSION_END || (flags & EXPIRES_FLAG != 0) != (expiry != 0) {
             return Err(PieceError::BadMeta { version, expiry });
         }
         let name = name_of(reader.take(key_length)?)?;
-        let meta = Meta { version, expiry };
+        let meta = KeyMeta { version, expiry };
         let value = reader.take(value_length)?;
-        let form =
-            Format::validate(flags, value).filter(|form| is_long || !form.needs_version_4(value));
+        let form = ValueFormat::validate(flags, value)
+            .filter(|form| is_long || !form.needs_version_4(value));
         let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_version_5(value));
         let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_version_6(value));
         let form = form.ok_or(PieceError::BadCollection)?;
-        if matches!(form, Format::FirstStringPart | Format::NextStringPart) && !name.is_record {
+        if matches!(form, ValueFormat::FirstStringPart | ValueFormat::NextStringPart)
+            && !name.is_internal
+        {
             read_length(&mut Reader(value), LONG_VALUE_MAX)?;
         }
         Ok(Self::Put { name, meta, format: form, value })
@@ -288,9 +290,9 @@ impl<'a> Change<'a> {
     /// Returns whether the change needs cluster version 3, which also introduced records without an expiry.
     fn needs_version_3(&self) -> bool {
         let Self::Put { name, meta, format, .. } = *self else { return self.name().database != 0 };
-        format != Format::String
+        format != ValueFormat::String
             || name.database != 0
-            || name.is_record && (meta.expiry == 0 || name.key.starts_with(&[WAITER_PREFIX]))
+            || name.is_internal && (meta.expiry == 0 || name.key.starts_with(&[WAITER_PREFIX]))
     }
 
     const fn name(&self) -> Name<'a> {
@@ -312,7 +314,7 @@ fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError>
 /// A fully validated chunk of slot data.
 pub struct Piece<'a> {
     /// The chunk's slot and position in the transfer.
-    pub header: Header,
+    pub header: PieceHeader,
     format: u16,
     /// The concatenated, encoded changes.
     records: &'a [u8],
@@ -325,12 +327,12 @@ impl<'a> Piece<'a> {
     /// If the chunk is malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PieceError> {
         let mut reader = Reader(bytes);
-        let header = Header::read(&mut reader)?;
-        let (records, format) = (reader.0, format_of(bytes).expect("the header was read"));
+        let header = PieceHeader::read(&mut reader)?;
+        let (records, format) = (reader.0, format_version(bytes).expect("the header was read"));
         while !reader.0.is_empty() {
-            let change = Change::read(&mut reader, format)?;
+            let change = EntryChange::read(&mut reader, format)?;
             let name = change.name();
-            if !name.is_record && Slot::of_key(name.key) != header.slot {
+            if !name.is_internal && Slot::of_key(name.key) != header.slot {
                 return Err(PieceError::BadKey(header.slot));
             }
         }
@@ -349,9 +351,9 @@ impl<'a> Piece<'a> {
     }
 
     /// Returns the chunk's changes, in order.
-    pub fn changes(&self) -> impl Iterator<Item = Change<'a>> {
+    pub fn changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
         let (mut reader, format) = (Reader(self.records), self.format);
-        std::iter::from_fn(move || Change::read(&mut reader, format).ok())
+        std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
     }
 }
 
@@ -362,26 +364,35 @@ mod tests {
 
     use super::*;
 
-    fn sample_header() -> Header {
+    fn sample_header() -> PieceHeader {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
         let (is_last, is_final) = (false, true);
-        Header { slot, is_last, is_final, import_id, sequence: 3, old_hash, new_hash, slot_time }
+        PieceHeader {
+            slot,
+            is_last,
+            is_final,
+            import_id,
+            sequence: 3,
+            old_hash,
+            new_hash,
+            slot_time,
+        }
     }
 
-    const PERSISTENT_META: Meta = Meta { version: 0x31, expiry: 0 };
-    const EXPIRING_META: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
+    const PERSISTENT_META: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };
+    const EXPIRING_META: KeyMeta = KeyMeta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
-    const CHANGES: [Change<'static>; 4] = [
+    const CHANGES: [EntryChange<'static>; 4] = [
         put_string(Name::of_key(b"{a}one"), PERSISTENT_META, b"1"),
-        Change::Remove { name: Name::of_key(b"{a}two") },
+        EntryChange::Remove { name: Name::of_key(b"{a}two") },
         put_string(Name::of_key(b"{a}"), PERSISTENT_META, b""),
         put_string(Name::of_record(b"told"), EXPIRING_META, b"OK"),
     ];
 
-    const fn put_string<'a>(name: Name<'a>, meta: Meta, value: &'a [u8]) -> Change<'a> {
-        Change::Put { name, meta, format: Format::String, value }
+    const fn put_string<'a>(name: Name<'a>, meta: KeyMeta, value: &'a [u8]) -> EntryChange<'a> {
+        EntryChange::Put { name, meta, format: ValueFormat::String, value }
     }
 
     fn encoded_piece() -> Vec<u8> {
@@ -400,7 +411,7 @@ mod tests {
         let bytes =
             hex_dump::bytes(include_str!("../../../schema/slot.hex"), encoded_piece().len());
         let piece = Piece::parse(&bytes).expect("as it was written");
-        assert_eq!(piece.header, Header { is_last: true, ..sample_header() });
+        assert_eq!(piece.header, PieceHeader { is_last: true, ..sample_header() });
         assert!(piece.changes().eq(CHANGES));
     }
 

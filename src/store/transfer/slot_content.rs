@@ -8,14 +8,14 @@ use sunstar_base::{Slot, WallTime};
 
 use super::error::SlotError;
 use super::export::SlotExport;
-use super::piece::{Change, Header, Piece, PieceError};
+use super::piece::{EntryChange, Piece, PieceError, PieceHeader};
 use crate::indexes::{DB_MAP, DatabaseMap};
 use crate::slots::SlotTables;
 use crate::table::records::LIBRARIES_RECORD;
-use crate::table::{Entry, Meta, Name, Table};
-use crate::tree::LazyFree;
+use crate::table::{Entry, KeyMeta, Name, Table};
+use crate::tree::LazyFreeHandle;
 
-/// The bound below which key versions contain no group ID. No write since cluster version 2 produces such versions.
+/// Key versions below this have the old format without a group ID, which no write since cluster version 2 produces.
 const LEGACY_KEY_VERSION_END: u64 = 1 << 42;
 
 /// A summary of a chunk of slot data, computed without the slot's earlier content.
@@ -25,14 +25,14 @@ pub struct PieceSummary {
     pub slot: Slot,
     /// The chunk's sequence number.
     pub sequence: u64,
-    /// Whether this is the last chunk of its round.
+    /// Whether this is the last chunk of its transfer round (one full or incremental copy of the slot).
     pub ends_round: bool,
-    /// The slot's content hash before the chunk's round. Zero for an empty slot.
+    /// The slot's content hash before the full or incremental copy that this chunk is part of. Zero if empty.
     pub old_hash: u64,
-    /// The slot's content hash after the chunk's round.
+    /// The slot's content hash after the full or incremental copy that this chunk is part of.
     pub new_hash: u64,
     /// The wrapping sum of the hashes of the entries that the chunk writes.
-    pub put_hash: u64,
+    pub written_entries_hash: u64,
 }
 
 impl PieceSummary {
@@ -43,12 +43,12 @@ impl PieceSummary {
     pub fn parse(bytes: &[u8]) -> Result<Self, PieceError> {
         let piece = Piece::parse(bytes)?;
         let hashes = piece.changes().map(|change| match change {
-            Change::Put { name, meta, format, value } => name.record_hash(format, value, meta),
-            Change::Remove { .. } => 0,
+            EntryChange::Put { name, meta, format, value } => name.record_hash(format, value, meta),
+            EntryChange::Remove { .. } => 0,
         });
-        let Header { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
-        let put_hash = hashes.fold(0, u64::wrapping_add);
-        Ok(Self { slot, sequence, ends_round: is_last, old_hash, new_hash, put_hash })
+        let PieceHeader { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
+        let written_entries_hash = hashes.fold(0, u64::wrapping_add);
+        Ok(Self { slot, sequence, ends_round: is_last, old_hash, new_hash, written_entries_hash })
     }
 }
 
@@ -91,10 +91,12 @@ impl SlotContent {
         }
         for change in piece.changes() {
             match change {
-                Change::Put { name, meta, format, value } => {
-                    self.put(name, |entry| entry.load(format, value, meta, LazyFree::default()));
+                EntryChange::Put { name, meta, format, value } => {
+                    self.put(name, |entry| {
+                        entry.load(format, value, meta, LazyFreeHandle::default());
+                    });
                 }
-                Change::Remove { name } => self.remove(name),
+                EntryChange::Remove { name } => self.remove(name),
             }
         }
         let (expected, found) = (piece.header.new_hash, self.content_hash());
@@ -109,7 +111,7 @@ impl SlotContent {
         self.table.totals().content_hash
     }
 
-    /// A hash of what a restore preserves: keys, values, expiries and the results of `ONCE`.
+    /// Hashes the data that a restore preserves: keys, values, expiries and the results of at-most-once (`ONCE`) calls.
     pub fn digest(&self) -> u64 {
         let hash = |it: &Entry| with_version(it, 0).content_hash();
         self.persistent_entries().map(hash).fold(0, u64::wrapping_add)
@@ -171,7 +173,7 @@ impl SlotContent {
             restored.put(DB_MAP, |new| *new = with_version(order, version));
         }
         if let Some((name, value)) = first {
-            restored.put(name, |entry| entry.set(value, Meta { version, expiry: 0 }));
+            restored.put(name, |entry| entry.set(value, KeyMeta { version, expiry: 0 }));
         }
         for entry in
             self.persistent_entries().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
@@ -193,7 +195,7 @@ impl SlotContent {
 
     pub(super) fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
         let found = self.table.find(name.hash(), name);
-        let position = found.unwrap_or_else(|| self.table.push(name, &[], Meta::default()));
+        let position = found.unwrap_or_else(|| self.table.push(name, &[], KeyMeta::default()));
         let (entry, sums) = self.table.entry_mut(position);
         let before = found.map_or(0, |_| entry.content_hash());
         let old = entry.deadlines().earliest();

@@ -9,15 +9,15 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_rdb::Writer;
 
-use super::piece::{Change, Piece};
+use super::piece::{EntryChange, Piece};
 use super::slot_content::SlotContent;
-use crate::collection::{Format, PartSource, write_parts};
+use crate::collection::{PartSource, ValueFormat, write_parts};
 use crate::indexes::DatabaseMap;
 use crate::string::StringPart;
-use crate::table::{Entry, Meta};
-use crate::tree::LazyFree;
+use crate::table::{Entry, KeyMeta};
+use crate::tree::LazyFreeHandle;
 
-/// A repeatable source that returns a round's chunk by number, or `None` after the last.
+/// A repeatable callback that returns an exported slot's chunk by number, or `None` after the last.
 pub type PieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
 /// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
@@ -37,14 +37,16 @@ impl<'a> StreamedSlot<'a> {
         let mut round = Self { pieces, records: SlotContent::new(slot), key_count: 0, digest: 0 };
         for_each_piece(pieces, 0, |_, changes| {
             for &change in changes {
-                let Change::Put { name, meta, format, value } = change else { continue };
-                if name.is_record {
-                    round.records.put(name, |it| it.load(format, value, meta, LazyFree::default()));
+                let EntryChange::Put { name, meta, format, value } = change else { continue };
+                if name.is_internal {
+                    round
+                        .records
+                        .put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
                 } else if !format.is_continuation() {
                     round.key_count += 1;
                 }
                 if !name.is_transient() {
-                    let hash = name.record_hash(format, value, Meta { version: 0, ..meta });
+                    let hash = name.record_hash(format, value, KeyMeta { version: 0, ..meta });
                     round.digest = round.digest.wrapping_add(hash);
                 }
             }
@@ -82,38 +84,39 @@ impl<'a> StreamedSlot<'a> {
         let order = DatabaseMap::from_table(self.records.table());
         for_each_piece(self.pieces, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
-                let Change::Put { name, meta: Meta { expiry, .. }, format, value } = change else {
+                let EntryChange::Put { name, meta: KeyMeta { expiry, .. }, format, value } = change
+                else {
                     continue;
                 };
                 let database = (0..DATABASES).find(|&it| order.stored_number(it) == name.database);
-                let Some(database) = database.filter(|_| !name.is_record) else { continue };
+                let Some(database) = database.filter(|_| !name.is_internal) else { continue };
                 let unix_expiry = (expiry != 0).then(|| ahead_ms.saturating_add_unsigned(expiry));
                 let parts: PartSource<'_> = &|visit| {
                     visit(value)?;
-                    if visit_continuations(format, &changes[at + 1..], visit)? {
+                    if visit_later_value_parts(format, &changes[at + 1..], visit)? {
                         for_each_piece(self.pieces, number + 1, |_, later| {
-                            visit_continuations(format, later, visit)
+                            visit_later_value_parts(format, later, visit)
                         })?;
                     }
                     Ok(())
                 };
                 writer.select_database(database);
                 match format {
-                    Format::String => writer.write_string(name.key, value, unix_expiry)?,
-                    Format::Packed(_) => {
+                    ValueFormat::String => writer.write_string(name.key, value, unix_expiry)?,
+                    ValueFormat::Packed(_) => {
                         let entry = Entry::from_part(format, value);
                         let small = entry.collection().expect("it is packed").to_rdb();
                         writer.write_collection(name.key, &small, unix_expiry)?;
                     }
-                    Format::FirstPart(kind) => {
+                    ValueFormat::FirstPart(kind) => {
                         if write_parts(writer, name.key, unix_expiry, kind, parts, ahead_ms)? {
                             on_versioned(name.key);
                         }
                     }
-                    Format::FirstStringPart => {
-                        write_long_string(writer, name.key, unix_expiry, parts)?
+                    ValueFormat::FirstStringPart => {
+                        write_long_string(writer, name.key, unix_expiry, parts)?;
                     }
-                    Format::NextPart(_) | Format::NextStringPart => {}
+                    ValueFormat::NextPart(_) | ValueFormat::NextStringPart => {}
                 }
             }
             Ok(true)
@@ -121,11 +124,11 @@ impl<'a> StreamedSlot<'a> {
     }
 }
 
-/// Calls `visit` with the number and changes of each chunk from `first` on, until it returns false.
+/// Calls `visit` with the index and key changes of each slot data chunk from `first` on, until it returns false.
 fn for_each_piece(
     pieces: PieceSource<'_>,
     first: usize,
-    mut visit: impl FnMut(usize, &[Change<'_>]) -> io::Result<bool>,
+    mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut number = first;
     while let Some(bytes) = pieces(number)? {
@@ -139,19 +142,20 @@ fn for_each_piece(
     Ok(())
 }
 
-/// Visits the leading changes that continue a large value of encoding `first`. Returns whether every change continued it.
-fn visit_continuations(
-    first: Format,
-    changes: &[Change<'_>],
+/// Visits the leading `changes` that are further segments of a large value whose first segment has the format `first`.
+/// Returns whether all of `changes` were.
+fn visit_later_value_parts(
+    first: ValueFormat,
+    changes: &[EntryChange<'_>],
     visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<bool> {
     let next = match first {
-        Format::FirstPart(kind) => Format::NextPart(kind),
-        _ => Format::NextStringPart,
+        ValueFormat::FirstPart(kind) => ValueFormat::NextPart(kind),
+        _ => ValueFormat::NextStringPart,
     };
     for change in changes {
         match *change {
-            Change::Put { format, value, .. } if format == next => visit(value)?,
+            EntryChange::Put { format, value, .. } if format == next => visit(value)?,
             _ => return Ok(false),
         }
     }
@@ -181,7 +185,9 @@ fn write_long_string(
         writer.append_string_bytes(bytes)
     };
     parts(&mut |part| {
-        StringPart::parse_trusted(part).extents().try_for_each(|(at, bytes)| write_at(at, bytes))
+        StringPart::parse_trusted(part)
+            .slices_with_offsets()
+            .try_for_each(|(at, bytes)| write_at(at, bytes))
     })?;
     write_at(length, &[])
 }

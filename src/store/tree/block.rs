@@ -40,7 +40,7 @@ const NO_PREFETCH_ITEMS_MAX: usize = 15;
 
 pub(super) const ITEM_BYTES_MAX: usize = BLOCK_BYTES_MAX - block_size_for(1, 0, 0);
 
-/// The (item count, bytes) thresholds for merging. A block within either pair is sparse and may be merged.
+/// Two (item count, bytes) limits. A leaf block within either is small enough to be merged with a sibling.
 const MERGE_AT: [(usize, usize); 2] = [(64, 496), (15, 888)];
 
 // Two sparse blocks must fit in one, even if their sort keys then need the full eight bytes.
@@ -71,7 +71,7 @@ struct SortKeyEncoding {
 
 /// Whether a sort key encoding covers a wider range than needed, so that a growing block is rarely re-encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Headroom {
+enum KeyRangeHeadroom {
     Spare,
     None,
 }
@@ -215,10 +215,10 @@ impl Block {
 impl Block {
     /// Builds a block from sorted items, which must fit in one.
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
-        // Drop the headroom if it widens the encoding so much that the items of a full block no longer fit.
-        let (header, size) = Some(BlockHeader::for_items(items.clone(), Headroom::Spare))
+        // Reserve no spare range of sort keys if that makes the encoded keys too wide for the items to fit in a block.
+        let (header, size) = Some(BlockHeader::for_items(items.clone(), KeyRangeHeadroom::Spare))
             .filter(|&(_, size)| size <= BLOCK_BYTES_MAX)
-            .unwrap_or_else(|| BlockHeader::for_items(items.clone(), Headroom::None));
+            .unwrap_or_else(|| BlockHeader::for_items(items.clone(), KeyRangeHeadroom::None));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
@@ -262,7 +262,7 @@ impl Block {
         let len = self.len();
         let items = self.items(0..at).chain(iter::once(item)).chain(self.items(at..len));
         let has_room =
-            self.can_insert(at, BlockHeader::for_items(items.clone(), Headroom::Spare).1);
+            self.can_insert(at, BlockHeader::for_items(items.clone(), KeyRangeHeadroom::Spare).1);
         if has_room {
             *self = Self::from_items(items);
         }
@@ -361,7 +361,7 @@ impl BlockHeader {
     /// Returns the header and the size in bytes of a block that would hold the sorted `items`.
     fn for_items<'a>(
         mut items: impl Iterator<Item = Item<'a>>,
-        headroom: Headroom,
+        headroom: KeyRangeHeadroom,
     ) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
@@ -426,9 +426,9 @@ impl BlockHeader {
 impl SortKeyEncoding {
     /// Creates an encoding for the sort keys `first..=first + spread`, whose lowest `shift` bits are equal. The keys
     /// are centred in the encodable range.
-    fn new(first: u64, spread: u64, shift: u32, headroom: Headroom) -> Self {
+    fn new(first: u64, spread: u64, shift: u32, headroom: KeyRangeHeadroom) -> Self {
         let steps = spread >> shift;
-        let spare = if headroom == Headroom::Spare { steps / 4 } else { 0 };
+        let spare = if headroom == KeyRangeHeadroom::Spare { steps / 4 } else { 0 };
         let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
         let code = Self { base: first, shift, width };
@@ -455,7 +455,8 @@ const fn block_size_for(len: usize, width: u8, bytes: usize) -> usize {
     span_offset(len + 1) + len * width as usize + bytes
 }
 
-/// Returns the offset of span descriptor `number`. Span 0 is all zeros, and item `at` has span `at + 1`.
+/// Returns the offset of entry `number` in the block's table of item positions. Entry 0 is all zeros, and item `at` has
+/// entry `at + 1`.
 #[inline]
 const fn span_offset(number: usize) -> usize {
     HEADER_BYTES + (number & 0xffff) * ITEM_SPAN_BYTES

@@ -36,7 +36,7 @@ pub(super) struct Branch {
 }
 
 /// A detached child of a branch, with its separator key and item count.
-pub(super) struct Child {
+pub(super) struct DetachedChild {
     /// A key at or below all keys in `node`, and above all keys to its left. Unused for a branch's first child.
     pub(super) separator: Separator,
     pub(super) item_count: usize,
@@ -199,7 +199,7 @@ impl Branch {
 
 /// Operations that modify the contents.
 impl Branch {
-    pub(super) fn from_children(children: impl ExactSizeIterator<Item = Child>) -> Self {
+    pub(super) fn from_children(children: impl ExactSizeIterator<Item = DetachedChild>) -> Self {
         let mut branch = Self {
             sort_keys: [u64::MAX; FANOUT],
             item_counts: [0; FANOUT],
@@ -217,7 +217,11 @@ impl Branch {
     }
 
     /// Inserts `right`, which was split off child `at`. If this branch is then full, splits it and returns its right half.
-    pub(super) fn insert_split(&mut self, at: usize, right: Child) -> Option<Child> {
+    pub(super) fn insert_split(
+        &mut self,
+        at: usize,
+        right: DetachedChild,
+    ) -> Option<DetachedChild> {
         self.item_counts[at] -= right.item_count;
         self.insert(at + 1, right);
         (self.len() == FANOUT).then(|| self.split())
@@ -237,14 +241,14 @@ impl Branch {
         self.children.into_iter().map(|(_, node)| node)
     }
 
-    fn split(&mut self) -> Child {
+    fn split(&mut self) -> DetachedChild {
         let right = Self::from_children(self.drain_from(FANOUT / 2));
         // Rebuild the left half, because allocators do not release memory when an allocation shrinks by half.
         *self = Self::from_children(self.drain_from(0));
         let separator =
             Separator { sort_key: right.sort_keys[0], name: right.children[0].0.clone() };
         let item_count = right.count_before(right.len());
-        Child { separator, item_count, node: Node::Branch(Rc::new(right)) }
+        DetachedChild { separator, item_count, node: Node::Branch(Rc::new(right)) }
     }
 
     /// Joins the child at `at` and the next one if both are sparse.
@@ -253,7 +257,7 @@ impl Branch {
         if !both.is_some_and(|both| both.iter().all(|(_, node)| node.is_sparse())) {
             return false;
         }
-        let Child { separator, item_count, node } = self.remove(at + 1);
+        let DetachedChild { separator, item_count, node } = self.remove(at + 1);
         self.item_counts[at] += item_count;
         match (&mut self.children[at].1, node) {
             (Node::Leaf(Leaf::Block(left)), Node::Leaf(Leaf::Block(right))) => {
@@ -270,7 +274,7 @@ impl Branch {
         true
     }
 
-    fn insert(&mut self, at: usize, Child { separator, item_count, node }: Child) {
+    fn insert(&mut self, at: usize, DetachedChild { separator, item_count, node }: DetachedChild) {
         let len = self.len();
         self.sort_keys.copy_within(at..len, at + 1);
         self.item_counts.copy_within(at..len, at + 1);
@@ -281,22 +285,24 @@ impl Branch {
         self.children.insert(at, (separator.name, node));
     }
 
-    fn remove(&mut self, at: usize) -> Child {
+    fn remove(&mut self, at: usize) -> DetachedChild {
         let (len, sort_key, item_count) = (self.len(), self.sort_keys[at], self.item_counts[at]);
         self.sort_keys.copy_within(at + 1..len, at);
         self.item_counts.copy_within(at + 1..len, at);
         self.sort_keys[len - 1] = u64::MAX;
         let (name, node) = self.children.remove(at);
-        Child { separator: Separator { sort_key, name }, item_count, node }
+        DetachedChild { separator: Separator { sort_key, name }, item_count, node }
     }
 
-    fn drain_from(&mut self, first: usize) -> impl ExactSizeIterator<Item = Child> {
+    fn drain_from(&mut self, first: usize) -> impl ExactSizeIterator<Item = DetachedChild> {
         let (orders, counts) = (self.sort_keys, self.item_counts);
         self.sort_keys[first..].fill(u64::MAX);
-        self.children.drain(first..).zip(first..FANOUT).map(move |((name, node), at)| Child {
-            separator: Separator { sort_key: orders[at], name },
-            item_count: counts[at],
-            node,
+        self.children.drain(first..).zip(first..FANOUT).map(move |((name, node), at)| {
+            DetachedChild {
+                separator: Separator { sort_key: orders[at], name },
+                item_count: counts[at],
+                node,
+            }
         })
     }
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::block::Block;
-use super::branch::{Branch, Child, Node, Separator};
+use super::branch::{Branch, DetachedChild, Node, Separator};
 use super::item::{Item, Key};
 use super::leaf::Leaf;
 
@@ -18,7 +18,7 @@ pub(crate) struct Tree {
     pub(super) len: usize,
 }
 
-/// An item to insert, optionally with a prebuilt leaf.
+/// An item to insert into the tree, optionally with an already allocated leaf node that holds it.
 pub(crate) struct NewItem<'a> {
     pub(crate) item: Item<'a>,
     /// A leaf that holds only this item, which avoids copying an oversized item.
@@ -157,7 +157,7 @@ impl Tree {
         self.put_prebuilt(&NewItem { item, leaf: None }, replaced);
     }
 
-    /// Like [`Self::put`], for an item that may come with a prebuilt leaf.
+    /// Inserts an item like [`Self::put`], but can reuse an already allocated leaf node to avoid copying the item.
     pub(crate) fn put_prebuilt(&mut self, new: &NewItem<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
         let Some(root) = &mut self.root else {
             *self = Self { root: Some(Node::Leaf(new.to_leaf())), len: 1 };
@@ -168,7 +168,8 @@ impl Tree {
         self.len += usize::from(put == PutOutcome::Added);
         if let Some(right) = right {
             let item_count = self.len - right.item_count;
-            let left = Child { separator: Separator::default(), item_count, node: root.clone() };
+            let left =
+                DetachedChild { separator: Separator::default(), item_count, node: root.clone() };
             *root = Node::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
         }
         if put == PutOutcome::Retry {
@@ -249,7 +250,7 @@ impl Node {
         &mut self,
         new: &NewItem<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
-        right: &mut Option<Child>,
+        right: &mut Option<DetachedChild>,
     ) -> PutOutcome {
         let item = new.item;
         match self {
@@ -330,7 +331,7 @@ fn put_into_full_leaf(
     found: Result<usize, usize>,
     new: &NewItem<'_>,
     replaced: &mut dyn FnMut(Item<'_>),
-) -> (PutOutcome, Option<Child>) {
+) -> (PutOutcome, Option<DetachedChild>) {
     let (item, len) = (new.item, leaf.len());
     let (put, separator, right) = match found {
         Ok(at) if len == 1 => {
@@ -338,7 +339,7 @@ fn put_into_full_leaf(
             *leaf = new.to_leaf();
             return (PutOutcome::Replaced, None);
         }
-        // Give the unused key range to the new leaf. Otherwise each later item in it would get its own leaf.
+        // Route keys between the two leaves to the new leaf. Otherwise each insert in that gap would create a leaf.
         Err(0) => {
             let separator = Separator::below(leaf.item(0), item);
             (PutOutcome::Added, separator, mem::replace(leaf, new.to_leaf()))
@@ -349,7 +350,7 @@ fn put_into_full_leaf(
         Ok(at) | Err(at) => {
             let Leaf::Block(block) = leaf else { unreachable!("it has several items") };
             let at = if item.is_oversized() { at.max(1) } else { block.split_point(at) };
-            // Place the separator so that future items near the new one land in the same leaf.
+            // Choose the key that separates the two leaves so that future items near the new item land in its leaf.
             let (before, after) = (block.item(at - 1), block.item(at));
             let upper_half = before.order.midpoint(after.order)..after.order;
             let separator = if upper_half.contains(&item.order) && item.order > before.order {
@@ -362,7 +363,7 @@ fn put_into_full_leaf(
             (PutOutcome::Retry, separator, Leaf::Block(right))
         }
     };
-    (put, Some(Child { separator, item_count: right.len(), node: Node::Leaf(right) }))
+    (put, Some(DetachedChild { separator, item_count: right.len(), node: Node::Leaf(right) }))
 }
 
 impl NewItem<'_> {

@@ -12,27 +12,27 @@ use super::btree::Tree;
 
 const EAGER_FREE_ITEMS_MAX: usize = 128;
 
-type Nodes = RefCell<Vec<Garbage>>;
+type GarbageList = RefCell<Vec<Garbage>>;
 
 enum Garbage {
     Node(Node),
-    /// An allocation that is freed in one step, at the cost of `weight` nodes.
+    /// An allocation that is freed all at once, which takes as long as freeing `cost_in_nodes` tree nodes.
     Opaque {
         _allocation: Rc<dyn Any>,
-        weight: usize,
+        cost_in_nodes: usize,
     },
 }
 
 #[derive(Default)]
-pub(crate) struct LazyFreeQueue(Rc<Nodes>);
+pub(crate) struct LazyFreeQueue(Rc<GarbageList>);
 
 /// A handle for queueing nodes to be freed. Without a live [`LazyFreeQueue`], nodes are freed immediately.
 #[derive(Clone, Default)]
-pub(crate) struct LazyFree(Weak<Nodes>);
+pub(crate) struct LazyFreeHandle(Weak<GarbageList>);
 
 impl LazyFreeQueue {
-    pub(crate) fn lazy_free(&self) -> LazyFree {
-        LazyFree(Rc::downgrade(&self.0))
+    pub(crate) fn lazy_free(&self) -> LazyFreeHandle {
+        LazyFreeHandle(Rc::downgrade(&self.0))
     }
 
     #[inline]
@@ -53,7 +53,7 @@ impl LazyFreeQueue {
             && let Some(waste) = nodes.pop()
         {
             match waste {
-                Garbage::Opaque { weight, .. } => left = left.saturating_sub(weight),
+                Garbage::Opaque { cost_in_nodes, .. } => left = left.saturating_sub(cost_in_nodes),
                 Garbage::Node(node) => {
                     left -= 1;
                     if let Node::Branch(branch) = node
@@ -69,7 +69,7 @@ impl LazyFreeQueue {
     }
 }
 
-impl LazyFree {
+impl LazyFreeHandle {
     pub(crate) fn discard(&self, tree: &mut Tree) {
         if tree.len() > EAGER_FREE_ITEMS_MAX
             && let Some(nodes) = self.0.upgrade()
@@ -79,10 +79,10 @@ impl LazyFree {
         }
     }
 
-    /// Queues an allocation that takes as long to free as `weight` nodes.
-    pub(crate) fn discard_opaque(&self, allocation: Rc<dyn Any>, weight: usize) {
+    /// Queues an allocation that takes as long to free as `cost_in_nodes` nodes.
+    pub(crate) fn discard_opaque(&self, allocation: Rc<dyn Any>, cost_in_nodes: usize) {
         if let Some(nodes) = self.0.upgrade() {
-            nodes.borrow_mut().push(Garbage::Opaque { _allocation: allocation, weight });
+            nodes.borrow_mut().push(Garbage::Opaque { _allocation: allocation, cost_in_nodes });
         }
     }
 }

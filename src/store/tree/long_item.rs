@@ -16,7 +16,7 @@ use crate::encoding::{Reader, content_hash};
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The most buffered chunks that are copied into the item's storage when a new chunk arrives.
-const MERGE_CHUNKS_MAX: usize = 16;
+const COPIED_CHUNKS_MAX: usize = 16;
 
 /// The header that each chunk of an item above 1 MiB carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ pub(crate) struct Chunk<'a> {
 #[derive(Clone)]
 pub(crate) struct PartialItem {
     header: ItemHeader,
-    /// The bytes of the first `merged_count` chunks, with capacity for the whole item.
+    /// The bytes of the first `copied_chunks` chunks, with capacity for the whole item.
     buffer: Rc<Vec<u8>>,
-    merged_count: usize,
+    copied_chunks: usize,
     /// Later chunks, which arrived while a clone shared `buffer`, so that appending would have copied it.
     pending_chunks: VecDeque<Rc<[u8]>>,
     hash: u64,
@@ -135,22 +135,22 @@ impl PartialItem {
         let mut all = match number {
             0 => {
                 let buffer = Rc::new(Vec::with_capacity(header.name_value_lens.iter().sum()));
-                Self { header, buffer, merged_count: 0, pending_chunks: VecDeque::new(), hash: 0 }
+                Self { header, buffer, copied_chunks: 0, pending_chunks: VecDeque::new(), hash: 0 }
             }
             _ => partial.filter(|it| (it.header, it.len()) == (header, number))?,
         };
         all.pending_chunks.push_back(bytes.into());
         if let Some(buffer) = Rc::get_mut(&mut all.buffer) {
-            let count = all.pending_chunks.len().min(MERGE_CHUNKS_MAX);
+            let count = all.pending_chunks.len().min(COPIED_CHUNKS_MAX);
             all.pending_chunks.drain(..count).for_each(|chunk| buffer.extend_from_slice(&chunk));
-            all.merged_count += count;
+            all.copied_chunks += count;
         }
         all.hash = all.hash.wrapping_add(chunk.hash());
         Some(all)
     }
 
     fn len(&self) -> usize {
-        self.merged_count + self.pending_chunks.len()
+        self.copied_chunks + self.pending_chunks.len()
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -172,7 +172,7 @@ impl PartialItem {
 
     pub(crate) fn chunk(&self, number: usize) -> Option<Chunk<'_>> {
         let header = self.header;
-        let bytes = match number.checked_sub(self.merged_count) {
+        let bytes = match number.checked_sub(self.copied_chunks) {
             None => &self.buffer[header.chunk_offset(number)..][..header.chunk_len(number)],
             Some(at) => self.pending_chunks.get(at)?,
         };

@@ -13,7 +13,7 @@ mod short_bytes;
 
 pub(crate) use self::btree::{ItemIter, NewItem, SearchHint, Tree};
 pub(crate) use self::item::{Item, Key};
-pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
+pub(crate) use self::lazy_free::{LazyFreeHandle, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, ItemHeader, PartialItem, hash_of_name};
 pub(crate) use self::search::TreeSearch;

@@ -14,7 +14,7 @@ use super::forms::{LOCAL, assert_refused, handshake, localhost};
 use super::*;
 use crate::authorities::{Authorities, TrustedCert};
 use crate::client::server_name;
-use crate::verifier::{Mode, Verifier};
+use crate::verifier::{Verifier, VerifyMode};
 
 /// The time, in Unix seconds, for which OpenSSL's verification results were recorded.
 const VERIFY_TIME: u64 = 1_900_000_000;
@@ -25,7 +25,7 @@ fn load_certificates(names: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(chain(names).as_bytes()).map(Result::unwrap).collect()
 }
 
-fn trust(listed: &str, mode: Mode) -> Arc<Verifier> {
+fn trust(listed: &str, mode: VerifyMode) -> Arc<Verifier> {
     let listed = load_certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
     Verifier::new(Authorities::new(listed.collect()).into(), mode)
 }
@@ -63,7 +63,7 @@ fn chains_are_judged_as_openssl_judges_them() {
             panic!("{line}")
         };
         // Ignore a host name mismatch, which is checked last, because OpenSSL's results were recorded without a host.
-        let results = verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME);
+        let results = verify(&trust(listed, VerifyMode::Standard), sent, VERIFY_TIME);
         let accepted = results.map(|it| match it {
             Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
             verified => verified.is_ok(),
@@ -77,8 +77,13 @@ fn chains_are_judged_as_openssl_judges_them() {
 
 #[test]
 fn an_authority_expires_after_it_was_loaded() {
-    for mode in [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::PeerNode, Mode::LenientNode]
-    {
+    for mode in [
+        VerifyMode::Standard,
+        VerifyMode::Pinned,
+        VerifyMode::SystemRoots,
+        VerifyMode::PeerNode,
+        VerifyMode::LenientNode,
+    ] {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
             let trust = trust(listed, mode);
             assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
@@ -159,8 +164,11 @@ fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
     for (listed, sent) in
         [("root-hosts middle", "middle"), ("root-other-addresses middle", "leaf-cn-address")]
     {
-        assert!(verify(&trust("root middle", Mode::Standard), sent, VERIFY_TIME)[0].is_ok());
-        assert!(verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME)[0].is_err(), "{sent}");
+        assert!(verify(&trust("root middle", VerifyMode::Standard), sent, VERIFY_TIME)[0].is_ok());
+        assert!(
+            verify(&trust(listed, VerifyMode::Standard), sent, VERIFY_TIME)[0].is_err(),
+            "{sent}"
+        );
     }
 }
 
@@ -174,7 +182,7 @@ fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
             let Ok(root) = TrustedCert::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);
             CertDiagnostics::default().add(Path::new("ca.crt"), &all, 2, &[]);
-            let verifier = Verifier::new(all.into(), Mode::Standard);
+            let verifier = Verifier::new(all.into(), VerifyMode::Standard);
             assert!(verify(&verifier, "leaf", VERIFY_TIME)[1].is_err());
         }
     }

@@ -7,11 +7,11 @@ use sunstar_test_authority::{SERVED_FORMS, form};
 
 use super::*;
 use crate::client::server_name;
-use crate::verifier::{Mode, Verifier};
+use crate::verifier::{Verifier, VerifyMode};
 
 pub(super) const LOCAL: &str = "127.0.0.1:1";
 
-fn files(name: &str) -> NodeFiles {
+fn fixture_files(name: &str) -> NodeFiles {
     let (file, ca) = form(name);
     NodeFiles { certificate: file.clone(), key: file, peer_identity: None, ca, client_ca: None }
 }
@@ -41,8 +41,8 @@ pub(super) fn handshake(
     Ok(server)
 }
 
-fn load_form(name: &str) -> Result<NodeTls, TlsError> {
-    NodeTls::load(&files(name), &localhost())
+fn load_fixture(name: &str) -> Result<NodeTls, TlsError> {
+    NodeTls::load(&fixture_files(name), &localhost())
 }
 
 fn connect_client(trusted: &str, address: &str, node: &NodeTls) -> Result<Tunnel, String> {
@@ -62,7 +62,7 @@ pub(super) fn assert_refused<T: std::fmt::Debug>(result: Result<T, impl ToString
 #[test]
 fn every_certificate_form_works_for_clients_and_nodes() {
     for name in SERVED_FORMS {
-        let node = load_form(name).expect(name);
+        let node = load_fixture(name).expect(name);
         assert!(node.warning.is_none() && node.expires_at / 31_556_952 == 2099 - 1970, "{name}");
         connect_client(name, LOCAL, &node).expect(name);
         handshake(&node.connector, LOCAL, node.accept_client()).expect(name);
@@ -82,7 +82,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
         let mut provider = (*provider()).clone();
         provider.kx_groups.rotate_right(usize::from(name.starts_with("p521")));
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
         let own = SingleCertAndKey::from(pem::load_certified_key(&file, &file).unwrap());
         let config = ClientConfig::builder_with_provider(provider.into())
             .with_protocol_versions(&[&version::TLS12])
@@ -90,7 +90,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
             .dangerous()
             .with_custom_certificate_verifier(trust)
             .with_client_cert_resolver(Arc::new(own));
-        let mut server = load_form(name).unwrap().accept_node();
+        let mut server = load_fixture(name).unwrap().accept_node();
         let mut client = ClientTls::from(config).connect(LOCAL).unwrap();
         for content in [&b""[..], b"", b"x"] {
             assert_eq!(send(&mut client, &mut server, content).expect(name), content);
@@ -116,7 +116,7 @@ fn rejection_suggests_an_openssl_command() {
         ("constrained-authority", "nameConstraints"),
         ("signed-against-usage", "keyCertSign"),
     ] {
-        assert_refused(load_form(name), &[cause, "`openssl req -x509"]);
+        assert_refused(load_fixture(name), &[cause, "`openssl req -x509"]);
     }
 }
 
@@ -124,7 +124,7 @@ fn rejection_suggests_an_openssl_command() {
 fn trusted_non_ca_cannot_sign_certificates() {
     for name in ["signed-by-leaf", "signed-by-unmarked", "signed-by-version-1"] {
         assert_eq!(accepted_roles(&form(name).1, name), [false; 2], "{name}");
-        assert_refused(load_form(name), &["no authority", "CA:TRUE"]);
+        assert_refused(load_fixture(name), &["no authority", "CA:TRUE"]);
     }
     for name in ["self-signed-leaf", "version-1-authority"] {
         assert_eq!(accepted_roles(&form(name).1, name), [true; 2], "{name}");
@@ -142,7 +142,7 @@ fn constrained_ca_cannot_present_its_own_certificate() {
 /// Returns whether the fixture `name` is accepted as a server certificate, and as a client certificate.
 fn accepted_roles(ca: &Path, name: &str) -> [bool; 2] {
     let (file, trust) =
-        (form(name).0, Verifier::new(pem::load_ca_file(ca).unwrap(), Mode::Standard));
+        (form(name).0, Verifier::new(pem::load_ca_file(ca).unwrap(), VerifyMode::Standard));
     let (chain, now) = (&pem::load_certified_key(&file, &file).unwrap().cert, UnixTime::now());
     let server =
         trust.verify_server_cert(&chain[0], &chain[1..], &server_name(LOCAL).unwrap(), &[], now);
@@ -152,18 +152,19 @@ fn accepted_roles(ca: &Path, name: &str) -> [bool; 2] {
 #[test]
 fn missing_host_name_is_only_a_warning_on_a_single_node() {
     for name in ["common-name-overruled", "common-name-wildcard"] {
-        let warning = NodeTls::load(&files(name), &single_node()).expect(name).warning.expect(name);
+        let warning =
+            NodeTls::load(&fixture_files(name), &single_node()).expect(name).warning.expect(name);
         assert!(warning.cause.contains("subjectAltName=IP:127.0.0.1"), "{warning}");
     }
     let own = form("common-name-overruled").0;
-    let for_nodes = NodeFiles { peer_identity: Some((own.clone(), own)), ..files("usual") };
+    let for_nodes = NodeFiles { peer_identity: Some((own.clone(), own)), ..fixture_files("usual") };
     assert_refused(NodeTls::load(&for_nodes, &single_node()), &["not valid for"]);
 }
 
 #[test]
 fn a_common_name_in_utf_16_is_not_read_as_ascii() {
     let name = "common-name-utf-16";
-    let node = NodeTls::load(&files(name), &CertRequirements::default()).unwrap();
+    let node = NodeTls::load(&fixture_files(name), &CertRequirements::default()).unwrap();
     assert_refused(connect_client(name, "db.example.com:1", &node), &["not valid for"]);
 }
 
@@ -171,7 +172,7 @@ fn a_common_name_in_utf_16_is_not_read_as_ascii() {
 fn no_byte_of_a_rewritten_certificate_can_be_changed() {
     for name in ["version-1", "common-name", "marked-as-authority"] {
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
         let host = server_name(LOCAL).unwrap();
         let verify = |der: Vec<u8>| {
             trust.verify_server_cert(&der.into(), &[], &host, &[], UnixTime::now()).is_ok()
@@ -190,7 +191,7 @@ fn no_byte_of_a_rewritten_certificate_can_be_changed() {
 fn p521_and_sha512_verifiers_reject_a_bad_signature() {
     for name in ["p521", "p521-sha384", "p521-sha512", "p256-sha512", "public-p384-sha512"] {
         let (file, ca) = form(name);
-        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), Mode::Standard);
+        let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
         let chain = &pem::load_certified_key(&file, &file).unwrap().cert;
         let (mut changed, host) = (chain[0].to_vec(), server_name(LOCAL).unwrap());
         *changed.last_mut().unwrap() ^= 1;
@@ -206,7 +207,7 @@ fn common_name_follows_the_usual_host_matching_rules() {
         ("common-name-wildcard", "a.example.com:1", "a.b.example.com:1"),
         ("within-constraints", "DB.example.com:1", "example.com:1"),
     ] {
-        let node = NodeTls::load(&files(name), &CertRequirements::default()).unwrap();
+        let node = NodeTls::load(&fixture_files(name), &CertRequirements::default()).unwrap();
         connect_client(name, good, &node).unwrap();
         assert_refused(connect_client(name, bad, &node), &["not valid for"]);
     }
@@ -214,17 +215,17 @@ fn common_name_follows_the_usual_host_matching_rules() {
 
 #[test]
 fn nonstandard_peers_are_accepted_only_if_lenient() {
-    let strict = load_form("usual").unwrap();
-    let requirements = CertRequirements { is_lenient: true, ..localhost() };
-    let lenient = NodeTls::load(&files("usual"), &requirements).unwrap();
+    let strict = load_fixture("usual").unwrap();
+    let requirements = CertRequirements { allows_nonstandard_peers: true, ..localhost() };
+    let lenient = NodeTls::load(&fixture_files("usual"), &requirements).unwrap();
     for name in ["servers-only", "public-p384-sha512", "version-1", "common-name"] {
-        let other = load_form(name).unwrap();
+        let other = load_fixture(name).unwrap();
         assert!(other.nonstandard_cert && !strict.nonstandard_cert && !lenient.nonstandard_cert);
         assert_refused(connect_peer(&other, &strict), &["tls.lenient_peers"]);
         connect_peer(&other, &lenient).unwrap();
         connect_peer(&lenient, &other).unwrap();
     }
-    let nameless = load_form("common-name").unwrap();
+    let nameless = load_fixture("common-name").unwrap();
     assert_refused(connect_peer(&strict, &nameless), &["subjectAltName"]);
     let foreign = client_trusting("usual", Some("self-signed"));
     assert_refused(handshake(&foreign, LOCAL, lenient.accept_node()), &["no authority"]);
@@ -233,7 +234,7 @@ fn nonstandard_peers_are_accepted_only_if_lenient() {
 #[test]
 fn client_certificates_are_accepted_unless_server_only() {
     let client_ca = Some(form("beyond-constraints").1);
-    let files = NodeFiles { client_ca, ..files("servers-only") };
+    let files = NodeFiles { client_ca, ..fixture_files("servers-only") };
     assert_refused(NodeTls::load(&files, &localhost()), &["tls.peer_cert_file", "openssl"]);
     let node = NodeTls::load(&files, &single_node()).unwrap();
     let show = |name| handshake(&client_trusting("usual", Some(name)), LOCAL, node.accept_client());
@@ -274,11 +275,11 @@ fn clients_and_nodes_are_shown_different_certificates() {
 
 #[test]
 fn server_certificate_in_the_ca_file_is_pinned() {
-    let nameless = NodeTls::load(&files("self-signed-nameless"), &single_node()).unwrap();
+    let nameless = NodeTls::load(&fixture_files("self-signed-nameless"), &single_node()).unwrap();
     assert!(nameless.warning.is_some());
     connect_client("self-signed-nameless", LOCAL, &nameless).unwrap();
 
-    let node = load_form("usual").unwrap();
+    let node = load_fixture("usual").unwrap();
     let pinning = |file: PathBuf| ClientTls::pinning(&file, None).unwrap();
     let visit = |file| handshake(&pinning(file), "tunnel.example:1", node.accept_client());
     visit(form("usual").0).unwrap();
@@ -288,7 +289,8 @@ fn server_certificate_in_the_ca_file_is_pinned() {
     let directory = tempfile::tempdir().unwrap();
     let old = Authority::new(directory.path(), "ca").issue_until("old", &[], 2001);
     let listed = pem::load_ca_file(&old).unwrap();
-    let (trust, host) = (Verifier::new(listed.clone(), Mode::Pinned), "a".try_into().unwrap());
+    let (trust, host) =
+        (Verifier::new(listed.clone(), VerifyMode::Pinned), "a".try_into().unwrap());
     let verified =
         trust.verify_server_cert(&listed.trusted[0].der, &[], &host, &[], UnixTime::now());
     assert_refused(verified, &["expired"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::{Micros, Slot, Time};
 
 use crate::answer::Answer;
-use crate::locks::{ANY_OWNER, LockOp, OVERDUE_PREFIX};
+use crate::locks::{ANY_OWNER, LEASE_OVERDUE_PREFIX, LockOp};
 
 /// How often a multi-client transaction may retry a round immediately before it joins the lock queue.
 const ROUND_RETRIES_MAX: usize = 3;
@@ -14,19 +14,19 @@ const ROUND_RETRIES_MAX: usize = 3;
 pub(super) struct LockConflicts {
     /// The slots that hit a lock in this round, each with the keys to wait for if its group has a lock queue.
     blocked_slots: Vec<(Slot, Option<Vec<u8>>)>,
-    /// The slot of the round's first conflicting lock. For a per-group step, it may differ from the slot that replied.
+    /// The slot of the first lock conflict in this round. Another slot of its group may have reported the conflict.
     contested_slot: Slot,
     /// Whether an older transaction holds a conflicting lock, so this one must release its locks before waiting.
     pub(super) must_release_locks: bool,
     /// The time of the first conflict since the transaction last made progress.
     blocked_since: Option<Time>,
     /// Whether the last wait ended without a lock queue confirming that the lock's owner is still active.
-    pub(super) owner_unconfirmed: bool,
+    pub(super) holder_unconfirmed: bool,
     /// Whether a lock queue has reported that the lock owner's lease has expired.
-    pub(super) is_overdue: bool,
-    /// The slots where the transaction has a lock queue entry. Entries outlive restarts, so each attempt gets further.
+    pub(super) holder_lease_expired: bool,
+    /// The slots where the transaction is queued for a lock. It stays queued across restarts, to ensure progress.
     queued_slots: BTreeSet<Slot>,
-    /// The number of rounds that were retried immediately.
+    /// How many rounds of requests were retried at once after a lock conflict, without queueing for the lock.
     retries: usize,
 }
 
@@ -47,19 +47,20 @@ impl LockConflicts {
     }
 
     pub(super) fn has_timed_out(&self, now: Time, timeout: Micros) -> bool {
-        self.owner_unconfirmed
+        self.holder_unconfirmed
             && self.blocked_since.is_some_and(|since| now.since(since) >= timeout)
     }
 
     pub(super) const fn record_progress(&mut self) {
-        (self.blocked_since, self.owner_unconfirmed, self.is_overdue) = (None, false, false);
+        (self.blocked_since, self.holder_unconfirmed, self.holder_lease_expired) =
+            (None, false, false);
     }
 
     /// Ends the round, and returns the requests that join the lock queues. With `has_locks`, the transaction waits only
     /// for the current lock owners, because later owners may be older transactions.
     pub(super) fn join_queues(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
-        (self.must_release_locks, self.is_overdue) = (false, false);
-        self.owner_unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
+        (self.must_release_locks, self.holder_lease_expired) = (false, false);
+        self.holder_unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
         let calls = self.blocked_slots.drain(..).filter_map(|(slot, wanted)| {
             let mut wanted = wanted?;
             if !has_locks {
@@ -73,11 +74,12 @@ impl LockConflicts {
 
     /// Records the reply that ended a lock wait, or `None` if the wait failed.
     pub(super) fn on_wait_reply(&mut self, answer: Option<&[u8]>) {
-        self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE_PREFIX));
-        self.owner_unconfirmed |= answer.is_none() || self.is_overdue;
+        self.holder_lease_expired |= answer.is_some_and(|it| it.starts_with(LEASE_OVERDUE_PREFIX));
+        self.holder_unconfirmed |= answer.is_none() || self.holder_lease_expired;
     }
 
-    /// Ends the round so that it is repeated at once, if that is much cheaper than preparing the `locked` slots again.
+    /// Returns whether to retry the blocked requests at once, and if so clears the conflicts. That is done only if it
+    /// is much cheaper than preparing the `locked` slots again.
     pub(super) fn maybe_retry(&mut self, locked: usize) -> bool {
         let is_cheaper = self.retries < ROUND_RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
         if is_cheaper {
@@ -87,7 +89,7 @@ impl LockConflicts {
         is_cheaper
     }
 
-    /// Forgets this round's conflicts, because the round has failed for another reason.
+    /// Discards the lock conflicts of the current round of requests, which has failed for another reason.
     pub(super) fn clear_round(&mut self) {
         (self.blocked_slots, self.must_release_locks) = (Vec::new(), false);
     }

@@ -14,80 +14,82 @@ use crate::keepers::Keepers;
 use crate::rehearsal::CommitPlan;
 use crate::step::Step;
 
-/// The largest commit plan of a trial run, in bytes, that is prepared per group.
+/// The most bytes of reads and writes that are sent as one prepare per group. Larger transactions prepare per slot.
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Decides whether to prepare per group. A woken blocked client cannot, because its keys are reserved per slot.
-    pub(super) fn begin_per_group(&mut self, slots: &[Slot], host: &impl Host<B>) {
-        let delegates_scripts = self.strategy == Method::Delegated;
-        if delegates_scripts {
-            self.strategy = Method::Drafted;
+    /// Decides whether to send one prepare per group instead of one per slot. A woken blocked client needs one per
+    /// slot, because its keys are reserved per slot.
+    pub(super) fn begin_group_prepare(&mut self, slots: &[Slot], host: &impl Host<B>) {
+        let sends_whole_scripts = self.planning_method == Method::Delegated;
+        if sends_whole_scripts {
+            self.planning_method = Method::Drafted;
         }
         self.group_prepare =
-            Some(GroupPrepare { slots: Vec::new(), delegates: None, delegates_scripts });
-        if !host.prepares_groups() || self.params.is_woken || self.strategy == Method::Tried {
-            self.stop_per_group();
+            Some(GroupPrepare { slots: Vec::new(), delegate_slots: None, sends_whole_scripts });
+        if !host.prepares_groups() || self.params.is_woken || self.planning_method == Method::Tried
+        {
+            self.stop_group_prepare();
         }
-        self.set_slots(slots);
+        self.set_used_slots(slots);
     }
 
-    /// Records the slots that the call uses. The transaction must hold no locks.
-    pub(super) fn set_slots(&mut self, slots: &[Slot]) {
+    /// Records the slots of the transaction's keys, for one prepare per group. The transaction must hold no locks.
+    pub(super) fn set_used_slots(&mut self, slots: &[Slot]) {
         match &mut self.group_prepare {
             Some(grouping) if slots.len() <= Keepers::SLOTS_MAX => grouping.slots = slots.to_vec(),
-            _ => self.stop_per_group(),
+            _ => self.stop_group_prepare(),
         }
     }
 
-    /// Switches to per-slot prepares. The caller must ensure that no per-group lock remains.
-    pub(super) fn stop_per_group(&mut self) {
-        if self.group_prepare.take().is_some_and(|it| it.delegates_scripts) {
-            self.strategy = Method::Rehearsed;
+    /// Switches from one prepare per group to one per slot. No lock taken by a per-group prepare may remain.
+    pub(super) fn stop_group_prepare(&mut self) {
+        if self.group_prepare.take().is_some_and(|it| it.sends_whole_scripts) {
+            self.planning_method = Method::Rehearsed;
         }
     }
 
     /// Ends this attempt, so that the next one prepares slot by slot.
     pub(super) fn fall_back_to_slots(&mut self) {
-        self.stop_per_group();
+        self.stop_group_prepare();
         self.phase = Phase::Failing(None, self.transaction.home);
     }
 
-    /// Switches to per-slot prepares. Returns false if that required ending the attempt.
+    /// Switches from one prepare per group to one per slot. Returns false if held locks force the attempt to restart.
     pub(super) fn continue_per_slot(&mut self) -> bool {
         let has_grouped_locks = self.group_prepare.is_some() && !self.participants.is_empty();
         if has_grouped_locks {
             self.fall_back_to_slots();
         }
-        self.stop_per_group();
+        self.stop_group_prepare();
         !has_grouped_locks
     }
 
-    /// Chooses each group's delegate slot for this attempt, unless that was already done.
+    /// Chooses, once per attempt, the slot in each group that receives the group's prepare and commit.
     pub(super) fn choose_delegates(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
-        if let Some(GroupPrepare { slots, delegates: delegates @ None, .. }) =
+        if let Some(GroupPrepare { slots, delegate_slots: delegates @ None, .. }) =
             &mut self.group_prepare
         {
             let delegates = delegates.insert(Keepers::new(primary, host.group_of(primary)));
-            // For a trial run, add no slots yet: it may not use all declared keys, and a group's delegate should
-            // be a used slot.
-            for &slot in slots.iter().filter(|_| self.strategy != Method::Rehearsed) {
+            // A transaction run at the gateway may not use all its declared keys, so add no slots yet. Each group
+            // should be represented by a slot that is used.
+            for &slot in slots.iter().filter(|_| self.planning_method != Method::Rehearsed) {
                 delegates.add(slot, host.group_of(slot));
             }
         }
     }
 
     pub(super) fn group_delegates(&self) -> Option<&Keepers> {
-        self.group_prepare.as_ref()?.delegates.as_ref()
+        self.group_prepare.as_ref()?.delegate_slots.as_ref()
     }
 
-    /// Returns whether whole scripts are sent as requests, so that each prepare must carry their sources.
-    pub(super) fn delegates_scripts(&self) -> bool {
-        self.group_prepare.as_ref().is_some_and(|it| it.delegates_scripts)
+    /// Returns whether other groups run whole scripts, so that each prepare request must carry the scripts' source.
+    pub(super) fn sends_whole_scripts(&self) -> bool {
+        self.group_prepare.as_ref().is_some_and(|it| it.sends_whole_scripts)
     }
 
-    /// Encodes the start of a locking step, in its per-group or per-slot form.
+    /// Encodes the header of a request that locks keys, either for one slot or for all slots used in its group.
     pub(super) fn step_prefix(&self, step: Step) -> Vec<u8> {
         if self.group_prepare.is_some() {
             step.grouped(&self.transaction, &self.params)
@@ -96,7 +98,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Merges a trial run's per-slot plan into one part per group. Returns false if the attempt was ended instead.
+    /// Merges the per-slot requests in `plan` into one per group. Returns false if the attempt was aborted instead.
     pub(super) fn merge_plan_by_group(
         &mut self,
         plan: &mut CommitPlan,
@@ -107,7 +109,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return self.continue_per_slot();
         }
         self.choose_delegates(host);
-        let Some(GroupPrepare { delegates: Some(delegates), .. }) = &mut self.group_prepare else {
+        let Some(GroupPrepare { delegate_slots: Some(delegates), .. }) = &mut self.group_prepare
+        else {
             return true;
         };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();
@@ -117,7 +120,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             push_argument(payload, body);
         }
         plan.payloads = joined.into_iter().collect();
-        // The decision lists each group's delegate slot, which receives `RUN`, and the written slots, for operators.
+        // The commit record lists the slot that commits for each group, and also each written slot, to inform operators.
         let pairs =
             plan.writers.iter().filter_map(|&slot| Some([slot, delegates.delegate_of(slot)?]));
         plan.writers = pairs.filter(|it| it[1] != delegates.primary()).flatten().collect();

@@ -40,8 +40,8 @@ pub trait Host<B: Buffer> {
         self.send(pause, slot, call);
     }
 
-    /// Runs `call` without data to derive its requests per slot, starting with the slot that it uses first. With
-    /// per-group prepares, only groups other than the primary's get requests. Returns `None` if they cannot be derived.
+    /// Runs `call` without any data to find out what each slot must prepare, starting with the slot that it uses first.
+    /// With one prepare per group, omits the primary slot's group. Returns `None` if this cannot be determined.
     fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<SlotPayloads> {
         None
     }
@@ -54,8 +54,8 @@ pub trait Host<B: Buffer> {
     /// Starts a trial run of `call` on copies of its keys, replacing any earlier run. Any given ranges are already locked.
     fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
 
-    /// Resumes the trial run with the read results that it requested. After `Pause` the coordinator sends an empty
-    /// call, which the host must complete, with any outcome, once the pause is over.
+    /// Resumes the host's run of the transaction on key copies, with the read results that it requested. After `Pause`
+    /// the coordinator sends an empty call, which the host must complete, with any outcome, once the pause is over.
     fn rehearse(&mut self, _receipts: SlotPayloads, _has_locks: bool) -> Cue {
         unreachable!("this host has asked for no rehearsal")
     }
@@ -65,13 +65,13 @@ pub trait Host<B: Buffer> {
         false
     }
 
-    /// Returns the size of prepare results above which a call gets a trial run instead. `None` if the host has no trial
-    /// runs.
+    /// Returns the size of prepare results above which the host should instead run the transaction itself, on copies of
+    /// its keys. `None` if the host cannot do that.
     fn receipts_max(&self) -> Option<usize> {
         None
     }
 
-    /// Ends the trial run, if any. The first call returns the `ASK` requests that free its temporary key copies.
+    /// Ends the host's run of the transaction, if any. Returns, once, the requests that free its temporary key copies.
     fn end_rehearsal(&mut self, _has_committed: bool) -> SlotPayloads {
         Vec::new()
     }
@@ -111,13 +111,15 @@ pub trait Host<B: Buffer> {
     fn note(&mut self, _: Event) {}
 }
 
-/// How a transaction determines its requests to non-primary slots. Later variants are more general.
+/// How a coordinator finds out what the non-primary slots must prepare. Later variants handle more commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
-    /// The host derives the requests locally, which saves the first `TRY`. They must not depend on any reply.
+    /// The host works out what each slot must prepare, which saves a round trip to the primary slot. Only possible if
+    /// the requests depend on no reply.
     #[default]
     Drafted,
-    /// Like `Drafted`, with each script sent whole to its keys' group. Falls back to `Rehearsed` if a script spans groups.
+    /// The host derives the requests itself, and sends each script whole to the group that has its keys. Falls back to
+    /// `Rehearsed` if a script spans groups.
     Delegated,
     /// The primary slot tries to execute the call, and returns the requests that other slots must prepare first.
     Tried,
@@ -126,7 +128,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// Returns whether this method may involve a trial run at the host.
+    /// Returns whether this method may first run the transaction on copies of its keys, at the coordinator's host.
     pub const fn may_rehearse(self) -> bool {
         matches!(self, Self::Delegated | Self::Rehearsed)
     }
@@ -137,11 +139,11 @@ impl Method {
 pub struct Start {
     /// When the transaction began. In a conflict the older transaction wins.
     pub since: WallTime,
-    /// How the transaction determines its requests to each slot.
+    /// How the coordinator finds out which commands each slot must prepare.
     pub method: Method,
-    /// Whether this is the command of a blocked client with a reserved key. If so, `since` is the start of its wait.
+    /// Whether this runs a woken blocked client's command, on a key reserved for it. If so, `since` is when it blocked.
     pub is_woken: bool,
-    /// The transaction's call is an `EACH`: it merges the calls of several clients.
+    /// Whether the transaction combines the commands of several clients, wrapped in the internal `EACH` command.
     pub is_shared: bool,
 }
 
@@ -196,7 +198,7 @@ pub enum Event {
     Aborted,
     /// The transaction hit a conflicting lock in this slot.
     Met(Slot),
-    /// A group's clock had this Unix time at some point between the given local time and now.
+    /// A reading of a group's clock (Unix time), taken at some point between the given local time and now.
     Dated(u64, Time),
     /// The slot has reported its current fencing token, which a transaction needs in order to commit there.
     Fenced(Slot, u64),

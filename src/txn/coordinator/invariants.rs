@@ -24,8 +24,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         assert!(*in_flight > 0 || has_ended, "{transaction:?} waits, but has no step in flight");
 
         match self.phase {
-            Phase::TryingAtPrimary => self.check_commit(),
-            Phase::Preparing => self.check_round(),
+            Phase::TryingAtPrimary => self.check_commit_invariants(),
+            Phase::Preparing => self.check_round_invariants(),
             Phase::Backoff(_)
             | Phase::Probing(_)
             | Phase::ApplyingDecision(true)
@@ -37,7 +37,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Checks that, while a step that may commit is in flight, every slot with a prepare result is locked.
-    fn check_commit(&self) {
+    fn check_commit_invariants(&self) {
         let Self { transaction, in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
         assert!(self.requests.is_empty(), "{transaction:?} commits without all receipts");
@@ -48,7 +48,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         );
     }
 
-    fn check_round(&self) {
+    fn check_round_invariants(&self) {
         let Self { transaction, bytes_in_flight: window, .. } = self;
         // Recovery needs the primary slot's fencing token to abort a transaction whose lock it finds.
         let is_abortable = self.round_step == Step::Ask || transaction.fence != NO_FENCE;

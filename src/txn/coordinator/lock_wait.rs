@@ -33,12 +33,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // other keys.
         let yields = self.conflicts.must_release_locks
             || self.locked_slots.is_empty()
-            || self.conflicts.is_overdue;
-        // A trial run that holds no locks has nothing to release, so it keeps its progress while it waits.
+            || self.conflicts.holder_lease_expired;
+        // A transaction that has only read at the gateway holds no locks, so it can wait without restarting.
         if self.round_step == Step::Ask && self.participants.is_empty() && self.round_count > 1 {
             self.phase = Phase::AwaitingLocks;
             let calls = self.conflicts.join_queues(self.params.ticket, false);
-            return self.send_all(calls, host);
+            return self.send_to_slots(calls, host);
         }
         if yields {
             self.abort_participants(host);
@@ -46,6 +46,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // Suggest the contested slot as the next primary, because the primary slot needs no prepare.
         self.phase = if yields { Phase::Backoff(slot) } else { Phase::AwaitingLocks };
         let calls = self.conflicts.join_queues(self.params.ticket, !yields || self.params.is_woken);
-        self.send_all(calls, host);
+        self.send_to_slots(calls, host);
     }
 }

@@ -86,14 +86,15 @@ pub struct Coordinator<B: Buffer, E> {
     is_primary_fixed: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     slot_ranges: Option<SlotRanges>,
-    /// How the per-slot requests are determined. Falls back from `Drafted` to `Tried` if deriving them locally fails.
-    strategy: Method,
+    /// How the commands that each slot must prepare are found. If the coordinator cannot derive them itself
+    /// (`Drafted`), it asks the primary slot (`Tried`).
+    planning_method: Method,
     trial_run: TrialRunState,
     reply_mode: ReplyMode,
     /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
     group_prepare: Option<GroupPrepare>,
     transaction: Transaction,
-    /// The lock queue ticket and timestamp. The groups' clocks read that timestamp at the local time `timestamp_taken_at`.
+    /// The transaction's lock queue ticket and timestamp, and the local time when the groups' clocks showed the latter.
     params: StepParams,
     timestamp_taken_at: Time,
     /// When the steps of this round were sent.
@@ -116,7 +117,7 @@ pub struct Coordinator<B: Buffer, E> {
     bytes_in_flight: usize,
     in_flight: usize,
     conflicts: LockConflicts,
-    /// The groups that have answered a probe although they seemed down.
+    /// The groups that the host reported as down, but that have answered a reachability check.
     responsive_groups: BTreeSet<u32>,
 }
 
@@ -125,20 +126,20 @@ pub struct Coordinator<B: Buffer, E> {
 struct GroupPrepare {
     /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
-    /// The delegate slot of each group, chosen once this attempt has its primary slot.
-    delegates: Option<Keepers>,
-    /// Whether whole scripts are sent to their groups as requests, which only per-group steps support.
-    delegates_scripts: bool,
+    /// For each group, the slot that receives its prepare and commit. Chosen once the primary slot is known.
+    delegate_slots: Option<Keepers>,
+    /// Whether each script is sent whole to the group that has its keys. Needs one prepare per group, not per slot.
+    sends_whole_scripts: bool,
 }
 
 /// Whether large replies have changed how a transaction is executed (see `large_replies`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReplyMode {
     /// The replies are small, so they do not change how the transaction is executed.
-    Ordinary,
-    /// The replies are large, so the call gets a trial run at the gateway to keep them out of the log.
+    SmallReplies,
+    /// The replies are large, so the transaction runs at the gateway on copies of its keys, keeping them unlogged.
     TrialRun,
-    /// The trial run at the gateway hit a limit, so the large replies go through the log after all.
+    /// Running the transaction at the gateway hit a limit, so its large replies go through the Raft log after all.
     ThroughLog,
 }
 
@@ -147,9 +148,9 @@ struct TrialRunState {
     has_begun: bool,
     /// The read results to pass to the trial run when it resumes.
     read_results: SlotPayloads,
-    /// The commit plan of the finished trial run, kept until the commit. It retains only the primary slot's payload.
+    /// The commit plan of the run at the gateway, kept until the commit. It retains only the primary slot's payload.
     plan: Option<CommitPlan>,
-    /// When the leases of all the trial run's locks were last renewed.
+    /// When the transaction last renewed the leases of all the locks that it holds while running at the gateway.
     renewed_at: Time,
     /// Whether this round's reads may be stale, so that a deposed leader may answer them.
     allows_stale_reads: bool,
@@ -160,8 +161,8 @@ enum Phase<E> {
     TryingAtPrimary,
     Preparing,
     /// The trial run has yielded, so that the host can do other work.
-    Paused,
-    /// The trial run has its reply and nothing to commit.
+    TrialRunYielded,
+    /// The transaction has run at the gateway and produced its reply, and has no writes to commit.
     TrialRunDone,
     /// The attempt ends once its in-flight steps complete. With an error the transaction fails; otherwise it restarts.
     Failing(Option<Failure<E>>, Slot),
@@ -172,7 +173,7 @@ enum Phase<E> {
     /// The transaction releases its locks, and checks that the groups it needs are reachable before locking again.
     Probing(OutageProbe<E>),
     /// The primary slot is being asked whether the transaction has committed.
-    Resolving,
+    QueryingDecision,
     /// The slots are being committed or aborted. If `true`, the decision record can be removed afterwards.
     ApplyingDecision(bool),
     RemovingDecision,
@@ -193,7 +194,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn begin(
         (scripts, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
-        Start { since, method: strategy, is_woken, is_shared }: Start,
+        Start { since, method: planning_method, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
@@ -210,8 +211,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let params = StepParams { ticket, is_woken, is_multi_client: is_shared, ..idle.params };
         let is_primary_fixed = primary.is_some();
         let mut coordinator =
-            Self { scripts, call, is_primary_fixed, strategy, params, lease, ..idle };
-        coordinator.begin_per_group(slots, host);
+            Self { scripts, call, is_primary_fixed, planning_method, params, lease, ..idle };
+        coordinator.begin_group_prepare(slots, host);
         coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
@@ -233,9 +234,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
             call,
             is_primary_fixed: false,
             slot_ranges: None,
-            strategy: Method::Tried,
+            planning_method: Method::Tried,
             trial_run: TrialRunState::default(),
-            reply_mode: ReplyMode::Ordinary,
+            reply_mode: ReplyMode::SmallReplies,
             group_prepare: None,
             round_step: Step::Hold,
             transaction,
@@ -263,10 +264,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub const fn is_yielding(&self) -> bool {
         matches!(self.phase, Phase::Backoff(_))
             && self.slot_ranges.is_none()
-            && matches!(self.reply_mode, ReplyMode::Ordinary)
+            && matches!(self.reply_mode, ReplyMode::SmallReplies)
     }
 
-    /// Whether the transaction is in its first attempt, and waits only for the answers to its steps.
+    /// Whether the transaction is in its first attempt and waits only for responses, not for a lock or a back-off.
     pub const fn is_prompt(&self) -> bool {
         self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
     }
@@ -289,7 +290,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
         assert!(self.is_yielding(), "round {} of attempt {}", self.round_count, self.attempts);
         (self.scripts, self.call, self.params.is_multi_client) = (sources, call, true);
-        self.set_slots(slots);
+        self.set_used_slots(slots);
     }
 
     /// Handles the outcome of a step. Returns the transaction's result exactly once.
@@ -302,7 +303,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.in_flight -= 1;
         match &mut self.phase {
             Phase::TryingAtPrimary => return self.on_try_reply(outcome, host),
-            Phase::Resolving => self.on_resolve_reply(outcome, host),
+            Phase::QueryingDecision => self.on_decision_reply(outcome, host),
             Phase::Preparing => self.on_prepare_reply(slot, outcome, host),
             Phase::Probing(_) => self.on_probe_reply(slot, outcome, host),
             Phase::ApplyingDecision(is_done) => {
@@ -311,7 +312,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::AwaitingLocks | Phase::Backoff(_) => {
                 self.conflicts.on_wait_reply(outcome.ok().as_deref());
             }
-            Phase::Failing(..) | Phase::Paused | Phase::TrialRunDone | Phase::RemovingDecision => {}
+            Phase::Failing(..)
+            | Phase::TrialRunYielded
+            | Phase::TrialRunDone
+            | Phase::RemovingDecision => {}
         }
         self.advance_phase(host)
     }
@@ -325,7 +329,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 {
                     self.wait_for_locks(slot, host);
                 }
-                Phase::Preparing | Phase::Paused => self.begin_round(Micros(0), host),
+                Phase::Preparing | Phase::TrialRunYielded => self.begin_round(Micros(0), host),
                 Phase::TrialRunDone => {
                     self.finish(&[], host);
                     return Some(Ok(Vec::new().into()));
@@ -347,7 +351,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     self.send(self.transaction.home, Step::Forget, host);
                 }
                 Phase::ApplyingDecision(false) | Phase::RemovingDecision => break,
-                Phase::TryingAtPrimary | Phase::Resolving => {
+                Phase::TryingAtPrimary | Phase::QueryingDecision => {
                     unreachable!("their one step is in flight")
                 }
             }
@@ -355,10 +359,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         None
     }
 
-    /// Starts a round: resumes the trial run, prepares the locally derived requests, or sends `TRY` to the primary slot.
+    /// Starts the next round of requests. Depending on the method, resumes the run at the gateway, sends the prepares
+    /// that the host has derived, or asks the primary slot to execute the transaction.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         let planned = self.plan_requests_locally(host);
-        if self.strategy == Method::Rehearsed {
+        if self.planning_method == Method::Rehearsed {
             return self.advance_trial_run(pause, host);
         }
         self.choose_delegates(host);
@@ -386,7 +391,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<SlotPayloads> {
-        if self.strategy != Method::Drafted || self.round_count > 0 {
+        if self.planning_method != Method::Drafted || self.round_count > 0 {
             return None;
         }
         let fits = self.call.size() <= LOCAL_PLAN_BYTES_MAX;
@@ -394,14 +399,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let needs = if fits { host.draft(&self.call, self.group_delegates()) } else { None };
         if needs.is_none() {
             self.stop_local_planning();
-            self.stop_per_group();
+            self.stop_group_prepare();
         }
         needs
     }
 
     fn stop_local_planning(&mut self) {
-        if self.strategy == Method::Drafted {
-            self.strategy = Method::Tried;
+        if self.planning_method == Method::Drafted {
+            self.planning_method = Method::Tried;
         }
     }
 
@@ -409,8 +414,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if self.divert_large_replies(host) || self.probe_if_group_down(host) {
             return;
         }
-        // Only the first round leaves the primary slot unlocked. Later rounds lock it, so that writes cannot keep
-        // changing the requests.
+        // Only the first prepare round leaves the primary slot unlocked. Later rounds lock it, so that concurrent
+        // writes cannot keep changing what the other slots must prepare.
         let step = if self.round_count > 0 { Step::TryHolding } else { Step::Try };
         self.renew_lease(host.now());
         let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
@@ -463,7 +468,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.params.validity = ValidityWindow::default();
         }
         self.params.validity.locked_at = validity.locked_at;
-        (self.params.timestamp, self.params.is_confirmed) = (ran_at, true);
+        (self.params.timestamp, self.params.timestamp_confirmed) = (ran_at, true);
         self.timestamp_taken_at =
             Time(host.now().0.saturating_sub(now.saturating_sub(ran_at).saturating_mul(1_000)));
     }
@@ -474,7 +479,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             Err(error @ Failure::Uncertain(_)) => return Some(self.on_unknown_commit(error, host)),
             Err(error) => {
-                self.on_rejection(error, primary, host);
+                self.on_step_rejected(error, primary, host);
                 return self.advance_phase(host);
             }
         };
@@ -486,7 +491,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.finish(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
-            // Per-call limits apply to each round separately, so only this check stops an endless series of rounds.
+            // Execution limits restart with each prepare round, so only this check stops an endless series of rounds.
             Some(Answer::Needs(..)) if self.exceeds_round_limit(host.now()) => {
                 self.participants.insert(primary);
                 self.phase = Phase::Failing(Some(Failure::Endless), primary);
@@ -535,8 +540,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         (self.is_primary_fixed, self.transaction.since) = (true, 0);
         self.slot_ranges = Some(SlotRanges::new([], primary));
         self.stop_local_planning();
-        self.stop_per_group();
-        self.probe_all(host);
+        self.stop_group_prepare();
+        self.probe_all_groups(host);
     }
 
     fn exceeds_round_limit(&self, now: Time) -> bool {
@@ -564,8 +569,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.now().since(self.started_at).0 < host.patience().0 / 4
     }
 
-    /// Handles the rejection of a locking step. A rejected per-group step may still succeed slot by slot.
-    fn on_rejection(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
+    /// Handles a rejected request to lock keys. A per-group request may still succeed slot by slot.
+    fn on_step_rejected(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         if self.group_prepare.is_some()
             && (matches!(error, Failure::TooOld) || self.can_retry(host))
         {
@@ -580,15 +585,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn fail_attempt(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
             matches!(error, Failure::TooOld) && host.now().since(self.started_at) < host.patience();
-        self.conflicts.owner_unconfirmed = true;
+        self.conflicts.holder_unconfirmed = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
     }
 
     fn retry_round(&mut self, host: &mut impl Host<B>) {
-        let pause = if self.conflicts.owner_unconfirmed { RETRY_PAUSE } else { Micros(0) };
+        let pause = if self.conflicts.holder_unconfirmed { RETRY_PAUSE } else { Micros(0) };
         if !self.requests.is_empty() {
-            self.begin_requests(pause, host);
-        } else if self.strategy == Method::Rehearsed {
+            self.begin_prepare_round(pause, host);
+        } else if self.planning_method == Method::Rehearsed {
             self.advance_trial_run(pause, host);
         } else {
             self.send_try_to_primary(pause, host);
@@ -603,7 +608,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
         (self.round_count, self.trial_run, self.prepare_results, self.requests) =
             Default::default();
-        self.group_prepare.iter_mut().for_each(|it| it.delegates = None);
+        self.group_prepare.iter_mut().for_each(|it| it.delegate_slots = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
@@ -611,16 +616,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let longest = (RETRY_PAUSE.0 << self.attempts.min(BACKOFF_SHIFT_MAX)) - RETRY_PAUSE.0;
         self.attempts += 1;
         let pause =
-            if self.conflicts.owner_unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
+            if self.conflicts.holder_unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
         self.begin_round(pause, host);
     }
 
     fn send_resolve(&mut self, host: &mut impl Host<B>) {
-        self.phase = Phase::Resolving;
+        self.phase = Phase::QueryingDecision;
         self.send(self.transaction.home, Step::Resolve, host);
     }
 
-    fn on_resolve_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
+    fn on_decision_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(false);
         match outcome.ok().as_deref().and_then(Answer::read) {
             Some(Answer::Committed(slots, _)) => self.finish(&slots, host),
@@ -634,7 +639,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::ApplyingDecision(!slots.is_empty());
         (self.call, self.trial_run, self.prepare_results, self.requests) = Default::default();
-        let delegates = self.group_prepare.take().and_then(|it| it.delegates);
+        let delegates = self.group_prepare.take().and_then(|it| it.delegate_slots);
         let delegate_of =
             |slot| delegates.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
         for &slot in slots.iter().filter(|&&slot| delegate_of(slot) == slot) {
@@ -643,10 +648,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         self.abort_participants(host);
         let calls = self.conflicts.leave_queues(self.params.ticket);
-        self.send_all(calls, host);
+        self.send_to_slots(calls, host);
     }
 
-    fn send_all(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
+    fn send_to_slots(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
         self.in_flight += calls.len();
         for (slot, call) in calls {
             host.send(Micros(0), slot, call.into());

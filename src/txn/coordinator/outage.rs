@@ -25,7 +25,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         matches!(&self.phase, Phase::Probing(probe) if !probe.suspect_groups.is_empty())
     }
 
-    /// Stops a stalled transaction from retrying. It has had no effect, and will have none.
+    /// Stops retrying a transaction that is waiting for an unreachable group. It has had no effect, and will have none.
     ///
     /// # Panics
     /// If the transaction is not stalled.
@@ -51,7 +51,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.probe_groups(Vec::new(), BTreeSet::new(), host);
         self.give_up();
         let calls = self.conflicts.leave_queues(self.params.ticket);
-        self.send_all(calls, host);
+        self.send_to_slots(calls, host);
         true
     }
 
@@ -65,12 +65,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
             )
     }
 
-    /// Starts probing if this round needs a group that seems to be down. Returns whether it did.
+    /// If the transaction needs a group that seems down, starts checking that group's reachability and returns true.
     pub(super) fn probe_if_group_down(&mut self, host: &mut impl Host<B>) -> bool {
         if !host.has_outages() {
             return false;
         }
-        // Ignore the primary slot while a trial run has only read, because another primary may still be chosen.
+        // Ignore the primary slot's group while the transaction has only read, as another primary may still be chosen.
         let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
         let primary = (!is_reading).then_some(self.transaction.home);
         let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
@@ -91,7 +91,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Probes every group before locking all slots, because an undetected outage would then block every client.
-    pub(super) fn probe_all(&mut self, host: &mut impl Host<B>) {
+    pub(super) fn probe_all_groups(&mut self, host: &mut impl Host<B>) {
         if !self.probe_if_group_down(host) {
             let starts = host.range_starts().into_iter();
             let groups: BTreeMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
@@ -99,7 +99,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Ends this attempt, and probes the groups that own `slots`.
+    /// Aborts this transaction attempt, and checks whether the groups that own `slots` are reachable.
     fn probe_groups(
         &mut self,
         slots: Vec<Slot>,
@@ -107,7 +107,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host: &mut impl Host<B>,
     ) {
         let (started_at, is_stalled) = (host.now(), !suspect_groups.is_empty());
-        let error = match std::mem::replace(&mut self.phase, Phase::Paused) {
+        let error = match std::mem::replace(&mut self.phase, Phase::TrialRunYielded) {
             Phase::Failing(error, _) | Phase::Probing(OutageProbe { error, .. }) => error,
             _ => None,
         };
@@ -121,11 +121,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.conflicts.clear_round();
         if is_stalled {
             let calls = self.conflicts.leave_queues(self.params.ticket);
-            self.send_all(calls, host);
+            self.send_to_slots(calls, host);
         }
     }
 
-    /// Handles the outcome of a probe, or of a step that was sent before the probe.
+    /// Handles the outcome of a check that a group is reachable, or of a request that was sent before the check.
     pub(super) fn on_probe_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
         let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
         // A quick rejection shows that the group is available. The next attempt finds out whether the rejection matters.

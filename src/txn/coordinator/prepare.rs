@@ -21,16 +21,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         pause: Micros,
         host: &mut impl Host<B>,
     ) {
-        // Reaching a further round means that slots were prepared, which counts as progress for the lock timeout.
+        // A later round means that slots were prepared, which counts as progress and restarts the lock wait timeout.
         if self.round_count > 0 {
             self.conflicts.record_progress();
         }
         (self.round_count, self.round_step) = (self.round_count.saturating_add(1), step);
         self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
-        self.begin_requests(pause, host);
+        self.begin_prepare_round(pause, host);
     }
 
-    pub(super) fn begin_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
+    pub(super) fn begin_prepare_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         if self.probe_if_group_down(host) {
             return;
         }
@@ -56,7 +56,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 let params = StepParams { allows_stale_read, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &params)
             }
-            step if self.delegates_scripts() => {
+            step if self.sends_whole_scripts() => {
                 [&self.scripts[..], &self.step_prefix(step)].concat()
             }
             step => self.step_prefix(step),
@@ -93,7 +93,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             // Retry via the primary slot, because the rejected request was only predicted. For example, the real call
             // may never make a write that was rejected for lack of memory.
             Err(Failure::Refused(_))
-                if self.strategy == Method::Drafted
+                if self.planning_method == Method::Drafted
                     && self.group_prepare.is_none()
                     && self.can_retry(host) =>
             {
@@ -109,7 +109,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Err(error) if self.round_step == Step::Ask => {
                 return self.fail_attempt(error, slot, host);
             }
-            Err(error) => return self.on_rejection(error, slot, host),
+            Err(error) => return self.on_step_rejected(error, slot, host),
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(result)) => {
@@ -128,7 +128,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
                 if let Some(timing) = StepTimes::from_answer(&bytes) {
                     host.note(Event::Dated(timing.now, self.sent_at));
-                    self.params.validity = self.params.validity.and(timing.validity);
+                    self.params.validity = self.params.validity.intersect(timing.validity);
                 }
                 self.send_requests(Micros(0), host);
             }

@@ -1,4 +1,5 @@
-//! Drives the rounds of a transaction with a trial run at the gateway. Lock waits and completion use the common code.
+//! Coordinates a transaction that first runs at the gateway on copies of its keys (a *trial run*). Lock waits and
+//! completion are handled as for other transactions.
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
@@ -46,7 +47,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.fall_back_to_log();
             }
             Cue::Ask(bodies) => {
-                // With all slots locked there is no later validation, so each read must be up to date.
+                // Stale reads are safe only if validated later, and a transaction that locks all slots skips that
+                // validation.
                 self.trial_run.allows_stale_reads = self.slot_ranges.is_none();
                 self.begin_step_round(Step::Ask, bodies, pause, host);
             }
@@ -55,7 +57,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     is_planted(PlantedBug::ValidatedByDeposedLeader);
                 self.begin_step_round(Step::Ask, bodies, pause, host);
             }
-            // Uploading a large value needs per-slot steps, because it is stored as a record in its own slot.
+            // A large value is uploaded into a record in its own slot, so prepare slot by slot instead of once per group.
             Cue::Stage(..) if !self.continue_per_slot() => {}
             Cue::Stage(slot, body) => {
                 self.choose_primary(&[slot], host);
@@ -63,7 +65,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             Cue::Ranges => self.restart_with_ranges(host),
             Cue::Pause => {
-                (self.phase, self.in_flight) = (Phase::Paused, 1);
+                (self.phase, self.in_flight) = (Phase::TrialRunYielded, 1);
                 host.send(Micros(1), self.transaction.home, B::default());
             }
             Cue::Commit(plan) => self.prepare(plan, pause, host),
@@ -71,7 +73,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Asks the slots to free this attempt's scratch copies. An unreachable slot frees its copy when the lease expires.
+    /// Asks the slots to free this attempt's temporary key copies. An unreachable slot frees them when the lease ends.
     pub(super) fn release_scratch_copies(&mut self, has_committed: bool, host: &mut impl Host<B>) {
         for (slot, body) in host.end_rehearsal(has_committed) {
             if host.seems_down(slot) {
@@ -98,7 +100,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Chooses the primary slot from `slots`, unless it is fixed, and looks up its fence. Runs once, before the first lock.
+    /// Picks the primary slot from `slots`, unless it is fixed, and gets its fencing token. Runs once, before locking.
     fn choose_primary(&mut self, slots: &[Slot], host: &impl Host<B>) {
         if self.transaction.fence != NO_FENCE {
             return;

@@ -2,7 +2,7 @@
 
 use sunstar_base::call::{arguments_of, call_of};
 
-use super::StepCall::{Commit, Hold, Prepare, ReadAfter, Try};
+use super::StepCall::{Commit, Prepare, PrepareCommands, ReadAfter, Try};
 use super::*;
 use crate::dating::ValidityWindow;
 
@@ -15,12 +15,12 @@ const STEP_PARAMS: StepParams = StepParams {
     is_multi_client: true,
     timestamp: 7,
     elapsed_ms: 8,
-    is_confirmed: false,
+    timestamp_confirmed: false,
     allows_stale_read: false,
     validity: ValidityWindow { locked_at: 9, expiry: 10, is_dated: true },
 };
 const HEADER: StepHeader =
-    StepHeader { transaction: TRANSACTION, params: Some(STEP_PARAMS), is_grouped: false };
+    StepHeader { transaction: TRANSACTION, params: Some(STEP_PARAMS), covers_group: false };
 const GET: CallArgs<'_> = &[b"GET", b"k"];
 const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
 const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
@@ -46,7 +46,7 @@ fn every_step_round_trips() {
     };
     let commit =
         |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
-    let (range, malformed) = (SlotExtent::Range(SLOT), SlotExtent::Malformed);
+    let (range, malformed) = (CoveredSlots::Range(SLOT), CoveredSlots::Malformed);
     let read_after = ReadAfter { awaited_locks: Some(b""), call: GET };
     let without_terms = StepHeader { params: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
@@ -55,33 +55,35 @@ fn every_step_round_trips() {
         (Step::Stamp.head(), GET, StepCall::ReadVersion(GET)),
         (Step::Age.head(), GET, StepCall::ReadAge(GET)),
         (Step::Past.head(), &[b"", b"GET", b"k"], read_after),
-        (Step::Within.of_claim(7), GET, StepCall::UnderLock { nonce: Some(7), call: GET }),
+        (Step::Within.of_claim(7), GET, StepCall::RunUnderLock { nonce: Some(7), call: GET }),
         (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
         (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
         (step_prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (step_prefix(Step::Hold), &[b"r"], Hold(HEADER, b"r", SlotExtent::Slot)),
-        (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], Hold(HEADER, b"r", range)),
-        (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", SlotExtent::Slot)),
+        (step_prefix(Step::Hold), &[b"r"], PrepareCommands(HEADER, b"r", CoveredSlots::Slot)),
+        (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], PrepareCommands(HEADER, b"r", range)),
+        (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", CoveredSlots::Slot)),
         (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
-        (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(SlotExtent::Slot)),
+        (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(CoveredSlots::Slot)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(malformed)),
-        (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
+        (Step::Run.of(&TRANSACTION), &[], StepCall::CommitPrepared(TRANSACTION)),
         (Step::Drop.of(&TRANSACTION), &[], StepCall::Abort(TRANSACTION)),
-        (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
-        (Step::Forget.of(&TRANSACTION), &[], StepCall::Forget(TRANSACTION)),
+        (Step::Resolve.of(&TRANSACTION), &[], StepCall::ResolveDecision(TRANSACTION)),
+        (Step::Forget.of(&TRANSACTION), &[], StepCall::RemoveDecision(TRANSACTION)),
     ];
     for (head, rest, step) in cases {
-        assert_decodes(head, rest, Envelope::Step(step));
+        assert_decodes(head, rest, Envelope::TxnStep(step));
     }
     assert_eq!(transaction_step(&step_prefix(Step::Hold)), Some((Step::Hold, TRANSACTION)));
 }
 
 #[test]
 fn every_lock_table_call_round_trips() {
-    let acquire = LockCall::Acquire { nonce: 7, ticket: 8, keys: b"k", repeated_keys: b"r" };
-    let watch = LockCall::Watch { id: b"id", start: 7, left_ms: 8, command: GET };
-    let once = LockCall::WatchOnce { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" };
+    let acquire = LockCall::Acquire { nonce: 7, queue_ticket: 8, keys: b"k", repeated_keys: b"r" };
+    let watch =
+        LockCall::WaitForKeys { id: b"id", waiting_since: 7, remaining_ms: 8, command: GET };
+    let once =
+        LockCall::WaitForOnceResult { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" };
     let cases: [(LockOp, CallArgs<'_>, LockCall<'_>); 7] = [
         (LockOp::Enqueue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
         (LockOp::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
@@ -89,10 +91,10 @@ fn every_lock_table_call_round_trips() {
         (LockOp::Lock, &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"], acquire),
         (LockOp::Watch, &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"], watch),
         (LockOp::Watch, &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"], once),
-        (LockOp::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
+        (LockOp::Unwatch, &[b"id"], LockCall::CancelWait(b"id")),
     ];
     for (verb, args, call) in cases {
-        assert_decodes(verb.encode(args), &[], Envelope::Locks(call));
+        assert_decodes(verb.encode(args), &[], Envelope::LockRequest(call));
     }
 }
 
@@ -103,14 +105,18 @@ fn logged_bytes_keep_their_meaning() {
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
     assert_eq!(step_prefix(Step::Hold), hold);
-    assert_decodes(hold.to_vec(), &[b"r"], Envelope::Step(Hold(HEADER, b"r", SlotExtent::Slot)));
+    assert_decodes(
+        hold.to_vec(),
+        &[b"r"],
+        Envelope::TxnStep(PrepareCommands(HEADER, b"r", CoveredSlots::Slot)),
+    );
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
     assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);
-    assert_decodes(leave.to_vec(), &[], Envelope::Locks(LockCall::LeaveQueue(7)));
+    assert_decodes(leave.to_vec(), &[], Envelope::LockRequest(LockCall::LeaveQueue(7)));
 
     assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::WholeKeyspace(b"f", GET));
-    assert_decodes(b"\x04\0\0\0EACH".to_vec(), GET, Envelope::SharedCalls(GET));
+    assert_decodes(b"\x04\0\0\0EACH".to_vec(), GET, Envelope::MultiClientCalls(GET));
     assert_decodes(b"\x05\0\0\0READS".to_vec(), GET, Envelope::TrackReads(GET));
 
     let steps = "LOCAL PEEK STAMP TRY TRYHOLD HOLD RUN DROP RESOLVE FORGET CLAIM IN RELEASE AGE PAST ASK PREPARE COMMIT";
@@ -135,19 +141,19 @@ fn a_malformed_call_is_no_ordinary_command() {
         (Step::Run, Step::Run.of(&TRANSACTION), &[b"more"]),
     ];
     for (step, head, rest) in cases {
-        assert_decodes(head, rest, Envelope::Step(StepCall::Malformed(Some(step))));
+        assert_decodes(head, rest, Envelope::TxnStep(StepCall::Malformed(Some(step))));
     }
-    assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
-    let unknown = Envelope::Locks(LockCall::Malformed(None));
+    assert_decodes(Vec::new(), &[CROSS], Envelope::TxnStep(StepCall::Malformed(None)));
+    let unknown = Envelope::LockRequest(LockCall::Malformed(None));
     assert_decodes(Vec::new(), &[LOCKS_COMMAND, b"STEAL"], unknown);
-    let malformed = Envelope::Locks(LockCall::Malformed(Some(LockOp::LeaveQueue)));
+    let malformed = Envelope::LockRequest(LockCall::Malformed(Some(LockOp::LeaveQueue)));
     assert_decodes(LockOp::LeaveQueue.encode(&[b"short"]), &[], malformed);
 
     assert_decodes(call_of(["SERVE", "id"]), GET, Envelope::ServeWaiters(b"id", GET));
     assert_decodes(call_of(["SOURCES", "list"]), GET, Envelope::ScriptSources(b"list", GET));
     assert_decodes(call_of(["UNTOUCHED"]), GET, Envelope::NoTouch(GET));
     assert_decodes(call_of(["ONCE", "k", "token", "1"]), GET, Envelope::AtMostOnce(GET));
-    let block = Envelope::BlockingWait { step: b"START", id: b"id", call: GET };
+    let block = Envelope::BlockingWait { subcommand: b"START", id: b"id", call: GET };
     assert_decodes(call_of(["BLOCK", "START", "id"]), GET, block);
 
     let ordinary: [CallArgs<'_>; 4] =
@@ -158,17 +164,17 @@ fn a_malformed_call_is_no_ordinary_command() {
 #[test]
 fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
     let grouped = |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS);
-    let header = StepHeader { is_grouped: true, ..HEADER };
+    let header = StepHeader { covers_group: true, ..HEADER };
     let attempt = Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
-        (Step::Hold, &[b"r"], Hold(header, b"r", SlotExtent::Slot)),
+        (Step::Hold, &[b"r"], PrepareCommands(header, b"r", CoveredSlots::Slot)),
         (Step::Hold, &[b"r", ENCODED_LAST_SLOT], StepCall::Malformed(None)),
         (Step::Ask, &[b"b"], StepCall::Malformed(None)),
         (Step::Run, &[], StepCall::Malformed(None)),
     ];
     for (step, rest, expected) in cases {
-        assert_decodes(grouped(step), rest, Envelope::Step(expected));
+        assert_decodes(grouped(step), rest, Envelope::TxnStep(expected));
         assert_eq!(transaction_step(&grouped(step)), Some((step, TRANSACTION)));
     }
 }
@@ -184,8 +190,8 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
     assert_eq!([strip_local_prefix(&local), strip_local_prefix(&aged)], [Some(&get[..]), None]);
 
     let provisional = StepParams { allows_stale_read: true, ..STEP_PARAMS };
-    assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
+    assert!(allows_stale_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
     let others =
         [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
-    assert!(!others.iter().any(|call| is_provisional_read(call)));
+    assert!(!others.iter().any(|call| allows_stale_read(call)));
 }

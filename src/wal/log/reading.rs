@@ -37,7 +37,7 @@ impl Log {
 
     /// Like [`Self::begin_read`] for several groups, each with a start index. The span starts at the earliest requested
     /// entry, and includes the other groups' requested entries that fall within it.
-    pub fn begin_shared_read(
+    pub fn begin_multi_group_read(
         &mut self,
         wanted: &[(GroupId, Index)],
         bytes_max: usize,
@@ -54,22 +54,22 @@ impl Log {
         self.release_segments();
     }
 
-    /// Returns how many segments `retain_entries` keeps in use.
+    /// Returns how many segments cannot be released because `retain_entries` keeps their entries readable.
     pub fn retained_segments(&self) -> usize {
         self.index.retained_segments()
     }
 
-    /// Returns a span of entries, from batch `from` on, to rewrite ([`Self::stage_copy`]) so that the oldest segment is
+    /// Returns a span of entries, from batch `from` on, to rewrite ([`Self::stage_entry_copy`]) so that the oldest segment is
     /// freed. The span is about `bytes_max` at most. Returns `None` if there are no such entries. Pins the segment
     /// until [`Self::end_read`].
-    pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
+    pub fn begin_rewrite_read(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
         let oldest = self.oldest_segment()?;
         let span = self.index.locate_rewrites(from, bytes_max)?;
         // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
         if span.last_batch() > self.write_window.durable_upto() {
             return None;
         }
-        // `end_read` unpins the span's segment, so that must be the one pinned here.
+        // `end_read` decrements the read count of the span's segment, so the same segment must be incremented here.
         assert_eq!(span.segment, oldest, "a rewrite reads another segment than it holds");
         self.index.adjust_read_count(oldest, 1);
         Some(span)

@@ -13,7 +13,7 @@ use crate::field::{put_at, u16_at, u32_at, u64_at};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotHeader {
     /// The snapshot's creator, which may be another node for an installed snapshot.
-    pub identity: LogOwner,
+    pub creator: LogOwner,
     /// The Raft group whose state the snapshot holds.
     pub group: GroupId,
     /// The index of the last entry that the snapshot covers.
@@ -28,32 +28,32 @@ pub struct SnapshotHeader {
     pub old_voters: Vec<NodeId>,
     /// The learners as of the snapshot.
     pub learners: Vec<NodeId>,
-    /// The future voters while they catch up; otherwise empty.
+    /// The target voters of a pending membership change, while they catch up; otherwise empty.
     pub voters_next: Vec<NodeId>,
-    /// The accepted incarnation of each member that has one recorded.
+    /// For each member that has one recorded, the ID of its accepted data directory, which changes on reformatting.
     pub incarnations: Vec<(NodeId, Incarnation)>,
-    /// The encoded position in the lanes' merged order. Opaque here, and empty for a single-lane group.
-    pub merge_position: Vec<u8>,
+    /// For a multi-lane group, how far the snapshot covers each lane's log. Opaque here; empty for a single lane.
+    pub lane_positions: Vec<u8>,
 }
 
 pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
     // Check the limit when writing, because the log is trimmed long before a reader would reject the snapshot.
-    let cut_bytes = header.merge_position.len();
-    assert!(cut_bytes <= POSITION_BYTES_MAX, "a cut of {cut_bytes} bytes");
+    let cut_bytes = header.lane_positions.len();
+    assert!(cut_bytes <= LANE_POSITIONS_BYTES_MAX, "a cut of {cut_bytes} bytes");
     let members = [&header.voters, &header.old_voters, &header.learners, &header.voters_next];
     let count: usize = members.iter().map(|list| list.len()).sum();
     let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * ALIGNMENT];
     put_at(&mut bytes, AT_MAGIC, MAGIC);
-    let version = if header.merge_position.is_empty() { VERSION } else { VERSION_MULTI_LANE };
+    let version = if header.lane_positions.is_empty() { VERSION } else { VERSION_MULTI_LANE };
     put_at(&mut bytes, AT_VERSION, &version.to_le_bytes());
-    put_at(&mut bytes, AT_CLUSTER, &header.identity.cluster.0.to_le_bytes());
-    put_at(&mut bytes, AT_NODE, &header.identity.node.0.to_le_bytes());
-    put_at(&mut bytes, AT_INCARNATION, &header.identity.incarnation.0.to_le_bytes());
+    put_at(&mut bytes, AT_CLUSTER, &header.creator.cluster.0.to_le_bytes());
+    put_at(&mut bytes, AT_NODE, &header.creator.node.0.to_le_bytes());
+    put_at(&mut bytes, AT_INCARNATION, &header.creator.incarnation.0.to_le_bytes());
     put_at(&mut bytes, AT_INDEX, &header.index.0.to_le_bytes());
     put_at(&mut bytes, AT_TERM, &header.term.0.to_le_bytes());
     put_at(&mut bytes, AT_TIMESTAMP, &header.timestamp.0.to_le_bytes());
     put_at(&mut bytes, AT_GROUP, &header.group.0.to_le_bytes());
-    put_at(&mut bytes, AT_CORE, &header.identity.core.0.to_le_bytes());
+    put_at(&mut bytes, AT_CORE, &header.creator.core.0.to_le_bytes());
     for (list, at) in members.iter().zip(AT_MEMBER_COUNTS) {
         let count = u16::try_from(list.len()).expect("a group has few members");
         put_at(&mut bytes, at, &count.to_le_bytes());
@@ -68,9 +68,9 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
         put_at(&mut bytes, at, &node.0.to_le_bytes());
         put_at(&mut bytes, at + ALIGNMENT, &incarnation.0.to_le_bytes());
     }
-    if !header.merge_position.is_empty() {
-        bytes.extend_from_slice(&(header.merge_position.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(&header.merge_position);
+    if !header.lane_positions.is_empty() {
+        bytes.extend_from_slice(&(header.lane_positions.len() as u64).to_le_bytes());
+        bytes.extend_from_slice(&header.lane_positions);
         bytes.resize(bytes.len().next_multiple_of(ALIGNMENT), 0);
     }
     let crc = crc32c(&bytes[CRC_INPUT_START..]);
@@ -94,7 +94,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     let (members, known) =
         (counts.iter().sum::<usize>(), usize::from(u16_at(fixed, AT_INCARNATIONS)));
     let nodes_end = HEADER_BYTES + (members + 2 * known) * ALIGNMENT;
-    let cut = if found == VERSION { 0..0 } else { merge_position_range(bytes, nodes_end)? };
+    let cut = if found == VERSION { 0..0 } else { lane_positions_range(bytes, nodes_end)? };
     let end = cut.end.next_multiple_of(ALIGNMENT).max(nodes_end);
     let header = bytes.get(..end).ok_or(SnapshotError::Truncated { offset: 0 })?;
     if crc32c(&header[CRC_INPUT_START..]) != u32_at(header, AT_CRC) {
@@ -108,7 +108,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     let incarnations =
         pairs.map(|pair| (NodeId(u64_at(pair, 0)), Incarnation(u64_at(pair, ALIGNMENT)))).collect();
     let header = SnapshotHeader {
-        identity: LogOwner {
+        creator: LogOwner {
             cluster: ClusterId(u64_at(header, AT_CLUSTER)),
             node: NodeId(u64_at(header, AT_NODE)),
             incarnation: Incarnation(u64_at(header, AT_INCARNATION)),
@@ -123,27 +123,28 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
         learners,
         voters_next,
         incarnations,
-        merge_position: header[cut].to_vec(),
+        lane_positions: header[cut].to_vec(),
     };
     Ok((header, end))
 }
 
-/// Returns the byte range of the merge position, which follows the member lists and a length field.
-fn merge_position_range(bytes: &[u8], nodes_end: usize) -> Result<Range<usize>, SnapshotError> {
+/// Returns the byte range of the encoded lane positions, which follow the member lists and a length field.
+fn lane_positions_range(bytes: &[u8], nodes_end: usize) -> Result<Range<usize>, SnapshotError> {
     let begins = nodes_end + ALIGNMENT;
     let length = bytes.get(nodes_end..begins).ok_or(SnapshotError::Truncated { offset: 0 })?;
-    let length =
-        usize::try_from(u64_at(length, 0)).ok().filter(|&length| length <= POSITION_BYTES_MAX);
+    let length = usize::try_from(u64_at(length, 0))
+        .ok()
+        .filter(|&length| length <= LANE_POSITIONS_BYTES_MAX);
     Ok(begins..begins + length.ok_or(SnapshotError::Damaged { offset: 0 })?)
 }
 
 const MAGIC: &[u8; 8] = b"SUNSTSNP";
 /// The format version for a group with one lane.
 const VERSION: u32 = 1;
-/// The format version for a group with several lanes, which adds the merge position after the member lists.
+/// The format version for a multi-lane group, which adds each lane's log position after the member lists.
 const VERSION_MULTI_LANE: u32 = 2;
-/// A generous size limit for the merge position, so that a corrupt length is not mistaken for incomplete input.
-const POSITION_BYTES_MAX: usize = 16 << 20;
+/// A generous limit for the encoded lane positions, so that a corrupt length is not taken for incomplete input.
+const LANE_POSITIONS_BYTES_MAX: usize = 16 << 20;
 
 const AT_MAGIC: usize = 0;
 const AT_VERSION: usize = 8;

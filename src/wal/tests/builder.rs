@@ -10,7 +10,7 @@ pub(super) fn build_log(config: LogConfig, groups: &RecoveredGroups) -> Disk {
     let mut disk = Disk::default();
     for step in LogBuilder::new(config, groups.clone()) {
         match step {
-            BuildStep::Create(segment) => {
+            BuildStep::CreateSegment(segment) => {
                 let bytes = vec![0; usize::try_from(config.segment_bytes).unwrap()];
                 assert!(disk.files.insert(segment, bytes).is_none(), "{segment} exists");
             }
@@ -28,7 +28,7 @@ fn make_entry(index: u64, bytes: usize) -> EntryRecord {
 /// Returns sample groups that cover every state that recovery can produce.
 fn sample_groups() -> RecoveredGroups {
     let hard_state = Some(HardStateRecord { term: Term(9), vote: Some(NodeId(3)) });
-    let reset = |index| Some(SnapshotMark { index: Index(index), term: Term(4) });
+    let reset = |index| Some(SnapshotPosition { index: Index(index), term: Term(4) });
     let entries = |range: std::ops::RangeInclusive<u64>, bytes| {
         range.map(|index| make_entry(index, bytes)).collect::<Vec<_>>()
     };
@@ -104,7 +104,7 @@ fn damage_anywhere_in_a_rebuilt_log_is_reported() {
 #[test]
 fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
     let config = test_config(SEGMENT_BYTES_MIN / BLOCK as u64);
-    // A group that has left takes three records in every preamble: hard state, retirement and `LossRecord`.
+    // Each segment repeats three records for a group that left the node: hard state, retirement and `LossRecord`.
     let left = sample_groups().into_values().find(|found| found.retired).unwrap();
     let mut groups: RecoveredGroups =
         (0..100_000).map(|number| (GroupId(number), left.clone())).collect();

@@ -5,7 +5,7 @@ use sunstar_base::checksum::crc32c;
 use super::inspect::view_log;
 use super::scenario::{G1, G2, TestLog, indices, make_entry};
 use super::*;
-use crate::Damage;
+use crate::DamagedRange;
 use crate::batch::{self, Batch, BatchHeader};
 
 /// Returns the indices of the group's surviving entries, and the kind of data that it lost.
@@ -48,13 +48,14 @@ fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
     }
     wal.segment_file(segment)[payload_at] ^= 1;
 
-    wal.seal_idle();
+    wal.write_closing_batch();
     assert!(!wal.log.needs_closing_batch());
     assert_eq!(wal.log.seal_closing_batch(&mut wal.writes), None);
     wal.segment_file(segment)[payload_at] ^= 1;
     let lost_entries = Some(vec![(G1, Index(2))]);
     let offset = offset as u64;
-    let damage = Damage { segment, offset, first_batch: last_batch, last_batch, lost_entries };
+    let damage =
+        DamagedRange { segment, offset, first_batch: last_batch, last_batch, lost_entries };
     let recovered = wal.recover();
     assert_eq!(recovered.damage, [damage]);
     assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::LOST_ENTRIES)));
@@ -100,7 +101,7 @@ fn a_damaged_log_is_repaired_by_appending() {
     let lost = wal.append(G1, 2, b"two");
     wal.append(G1, 3, b"three");
     wal.append(G2, 2, b"another");
-    wal.seal_idle();
+    wal.write_closing_batch();
     damage_header(&mut wal, lost);
     let found = wal.restart();
     assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::LOST_VOTES)));
@@ -138,7 +139,7 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         wal.log.stage_loss_repaired(G1);
         wal.log.trim(G1, last);
         wal.append(G2, 1, b"");
-        wal.seal_idle();
+        wal.write_closing_batch();
         let found = wal.restart();
         assert_eq!(found[&G1].loss_kind(), None);
         wal.log.trim(G1, Index(third_begins.0 + 20));
@@ -154,14 +155,14 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
 fn a_data_loss_record_does_not_cover_later_damage() {
     let mut wal = TestLog::new(32);
     let mut batches: Vec<_> = (1..=3).map(|index| wal.append(G1, index, b"first")).collect();
-    wal.seal_idle();
+    wal.write_closing_batch();
     damage_header(&mut wal, batches[2]);
     assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
     wal.stage_lost_votes(G1, Index(2));
     batches.push(wal.append(G1, 3, b"again"));
     wal.log.stage_loss_repaired(G1);
     wal.append(G1, 4, b"next");
-    wal.seal_idle();
+    wal.write_closing_batch();
     assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
 
     damage_header(&mut wal, batches[1]);
@@ -179,11 +180,11 @@ fn a_data_loss_record_does_not_cover_later_damage() {
 fn a_lost_reset_is_restored_from_the_next_preamble() {
     let mut wal = TestLog::new(16);
     wal.append_each(G2, 1..=3, b"dropped");
-    let mark = SnapshotMark { index: Index(70), term: Term(1) };
+    let mark = SnapshotPosition { index: Index(70), term: Term(1) };
     wal.log.stage_reset(G2, mark);
     let restart = wal.append(G2, 71, b"lost");
     wal.fill_segments(&mut 0, 2);
-    wal.seal_idle();
+    wal.write_closing_batch();
     damage_header(&mut wal, restart);
     let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
     let found = wal.restart();
@@ -193,7 +194,7 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
     wal.append(G2, 71, b"again");
     wal.log.stage_loss_repaired(G2);
     wal.append(G2, 72, b"next");
-    wal.seal_idle();
+    wal.write_closing_batch();
     assert_eq!(kept(&wal.recover().groups[&G2]), (Some(mark), vec![71, 72], None));
 }
 
@@ -202,24 +203,27 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
 fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     let mut wal = TestLog::new(16);
     wal.append(G2, 1, b"of its first life");
-    wal.log.stage_retirement(G2);
+    wal.log.stage_group_retirement(G2);
     wal.append(G1, 1, b"");
-    wal.log.stage_reset(G2, SnapshotMark::default());
+    wal.log.stage_reset(G2, SnapshotPosition::default());
     let back = wal.append(G2, 1, b"lost");
     wal.fill_segments(&mut 1, 2);
-    wal.seal_idle();
+    wal.write_closing_batch();
     damage_header(&mut wal, back);
     let group = &wal.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
-    assert_eq!(kept, (false, Some(SnapshotMark::default()), vec![], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(
+        kept,
+        (false, Some(SnapshotPosition::default()), vec![], Some(LossRecord::LOST_VOTES))
+    );
 }
 
-/// A repair stays valid when a segment with part of the damage is released.
+/// A group that was repaired after damage in two segments stays repaired when one of them is released.
 #[test]
 fn a_repair_survives_the_release_of_a_damaged_segment() {
     let mut wal = TestLog::new(16);
     wal.fill_segments(&mut 0, 4);
-    wal.seal_idle();
+    wal.write_closing_batch();
     let segments: Vec<SegmentId> = wal.disk.files.keys().copied().collect();
     for &segment in &segments[..2] {
         wal.segment_file(segment)[5 * BLOCK + 20] ^= 1;
@@ -231,17 +235,17 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
     wal.append_each(G1, last.0 + 1..last.0 + 30, b"again");
     wal.log.stage_loss_repaired(G1);
     wal.append(G1, last.0 + 30, b"certain");
-    wal.seal_idle();
+    wal.write_closing_batch();
     assert_eq!(wal.recover().damage.len(), 2);
     assert_eq!(wal.recover().groups[&G1].loss_kind(), None);
     wal.log.trim(G1, last);
     wal.append(G1, last.0 + 31, b"tells");
-    wal.seal_idle();
+    wal.write_closing_batch();
     let recovered = wal.recover();
     assert_eq!(recovered.groups[&G1].loss_kind(), None, "{:?}", recovered.damage);
 }
 
-/// The number of a discarded batch is reused. The salvage pass must not revive the old batch.
+/// A new batch reuses the number of a discarded one. Recovery must not revive the old one when it skips damage.
 #[test]
 fn a_discarded_damaged_batch_is_not_revived() {
     let mut wal = TestLog::new(16);
@@ -254,14 +258,14 @@ fn a_discarded_damaged_batch_is_not_revived() {
     wal.stage_lost_votes(G1, Index(2));
     wal.append(G1, 3, b"again");
     wal.append(G1, 4, b"next");
-    wal.seal_idle();
+    wal.write_closing_batch();
 
     damage_header(&mut wal, early);
     let recovered = wal.recover();
     let lost: Vec<_> = recovered.damage.iter().map(|it| (it.first_batch, it.last_batch)).collect();
     assert_eq!(lost, [(early, early)]);
     wal.restart();
-    assert!(wal.log.begin_rewrite(BatchNumber(0), BLOCK).is_none(), "all of it is dropped");
+    assert!(wal.log.begin_rewrite_read(BatchNumber(0), BLOCK).is_none(), "all of it is dropped");
 }
 
 #[test]
@@ -277,7 +281,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
     let mut wal = TestLog::new(8);
     wal.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(1)) });
     wal.append_each(G1, 1..8, &[3; 700]);
-    wal.seal_idle();
+    wal.write_closing_batch();
     assert!(wal.log.live_segments() > 1);
     let good = wal.recover().groups;
     let segments: Vec<_> = wal.disk.files.keys().copied().collect();
@@ -312,7 +316,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
     assert!(found + repaired > 7 * 800 && repaired > 5 * 800, "{found}, {repaired}");
 }
 
-/// Recovers `G2` with the payload of batch `copies` damaged, and then undoes the damage.
+/// Recovers group `G2` while the payload of the batch of rewritten entries, `copies`, is temporarily corrupted.
 fn with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
     let view = view_log(&wal.disk);
     let (segment, batch) =
@@ -335,9 +339,9 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     }
     let mut index = 0;
     let copies = |wal: &mut TestLog| {
-        (1..=3).for_each(|index| wal.log.stage_copy(G2, make_entry(index, b"kept")));
+        (1..=3).for_each(|index| wal.log.stage_entry_copy(G2, make_entry(index, b"kept")));
         let number = wal.flush();
-        wal.seal_idle();
+        wal.write_closing_batch();
         number
     };
     let second_begins = wal.fill_segments(&mut index, 2);
@@ -345,7 +349,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let found = with_damaged_copies(&mut wal, first);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the originals are there");
 
-    // Release the original entries, then rewrite the copies.
+    // Release the segment with the original entries, then copy the entries forward a second time.
     wal.fill_segments(&mut index, 3);
     wal.log.trim(G1, second_begins.previous());
     assert_eq!(wal.log.live_segments(), 2);
@@ -358,7 +362,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let found = with_damaged_copies(&mut wal, first);
     assert_eq!(kept(&found), (vec![1, 2, 3], None), "the second ones are there");
 
-    wal.log.stage_reset(G2, SnapshotMark { index: Index(7), term: Term(1) });
+    wal.log.stage_reset(G2, SnapshotPosition { index: Index(7), term: Term(1) });
     wal.append(G2, 8, b"next");
     let stale = copies(&mut wal);
     let found = with_damaged_copies(&mut wal, stale);

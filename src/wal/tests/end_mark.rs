@@ -11,13 +11,14 @@ fn write_end_mark(wal: &mut TestLog) {
     wal.disk.write_end_mark(wal.config, wal.log.durable_data_batch());
 }
 
-/// Returns a log with an end mark, a vote and entries four batches into `segment-1`, and its last index.
+/// Returns a log and its last index. It has a vote, entries up to the fourth batch of `segment-1`, and an end mark file
+/// that records them as durable.
 fn log_with_end_mark() -> (TestLog, u64) {
     let (mut wal, mut index) = (TestLog::new(16), 0);
     wal.log.stage_hard_state(G1, HardStateRecord { term: Term(1), vote: Some(NodeId(3)) });
     wal.fill_segments(&mut index, 2);
     wal.append_each(G1, index + 1..=index + 3, b"late");
-    wal.seal_idle();
+    wal.write_closing_batch();
     write_end_mark(&mut wal);
     (wal, index + 3)
 }
@@ -28,7 +29,7 @@ fn begin_repair(wal: &mut TestLog) -> u64 {
     assert_eq!(found[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
     let left = indices(&found[&G1]).len() as u64;
     wal.stage_lost_votes(G1, Index(left));
-    wal.seal();
+    wal.seal_batch();
     left
 }
 
@@ -77,7 +78,7 @@ fn an_empty_log_with_an_end_mark_is_rejected() {
     assert_eq!(wal.disk.recover(&wal.config).err(), missing);
 }
 
-/// The repair starts by writing three blocks: a segment header, its preamble, and the `LossRecord`.
+/// Repairing the truncated log first writes three blocks: a segment header, its first batch and the `LossRecord`.
 #[test]
 fn a_crash_during_repair_still_reports_lost_votes() {
     for arrived in 0..8 {
@@ -124,7 +125,7 @@ fn a_damaged_or_foreign_slot_is_ignored_and_replaced() {
         assert_eq!(read(config, &disk.end_mark), (5, None));
     }
     let mut other = config;
-    other.identity.core = CoreId(0);
+    other.owner.core = CoreId(0);
     assert_eq!(read(other, &disk.end_mark), (0, Some(EndMarkFault::ForeignLog)));
 
     let slot = |version: u32| {

@@ -12,7 +12,7 @@ use crate::Superblock;
 fn the_log_matches_its_golden_file() {
     let mut wal = TestLog::new(8);
     let vote = Some(NodeId(3));
-    wal.log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
+    wal.log.stage_reset(GroupId(6), SnapshotPosition { index: Index(0x50), term: Term(8) });
     let hard_state = HardStateRecord { term: Term(9), vote };
     wal.log.stage_hard_state(GroupId(7), hard_state);
     let entry = |index, payload| EntryRecord {
@@ -26,9 +26,9 @@ fn the_log_matches_its_golden_file() {
     for entry in entries.clone() {
         wal.log.stage_entry(GroupId(7), entry);
     }
-    wal.log.stage_copy(GroupId(7), entries[0].clone());
+    wal.log.stage_entry_copy(GroupId(7), entries[0].clone());
     wal.flush();
-    wal.seal_idle();
+    wal.write_closing_batch();
     let written = &wal.disk.files[&SegmentId(0)];
     expect_file!["../../../schema/log.hex"].assert_eq(&hex_dump::of(written));
 
@@ -47,14 +47,14 @@ fn the_superblock_matches_its_golden_file() {
         cluster: ClusterId(0x0102_0304_0506_0708),
         node: NodeId(2),
         incarnation: Incarnation(0x1112_1314_1516_1718),
-        cores: 3,
-        initial_groups: 12,
+        core_count: 3,
+        initial_group_count: 12,
         segment_bytes: 64 << 20,
         generation: 5,
         log_seed: 0x2122_2324_2526_2728,
         core_mapping: Superblock::CORE_MAPPING,
     };
-    let new = Superblock { sequence: 5, cores: 4, ..old };
+    let new = Superblock { sequence: 5, core_count: 4, ..old };
     let written = [old.encode(0), new.encode(1)].concat();
     expect_file!["../../../schema/superblock.hex"].assert_eq(&hex_dump::of(&written));
 

@@ -4,7 +4,7 @@ use super::scenario::{G1, make_entry};
 use super::*;
 use crate::{LogView, SegmentView};
 
-/// Returns a disk with a preamble and three one-entry batches, each durable before the next was sealed.
+/// Returns a disk with a segment's initial batch and three one-entry batches, each durable before the next began.
 fn sample_disk() -> Disk {
     let config = test_config(8);
     let (mut log, mut disk, mut writes) = (Log::new(config), Disk::default(), Vec::new());
@@ -41,7 +41,7 @@ fn every_batch_and_record_is_shown() {
     assert_eq!((header.first_batch, header.process_run), (BatchNumber(1), 1));
     let batches: Vec<_> = view.batches().map(|(_, batch)| batch).collect();
     assert_eq!(batches.iter().map(|batch| batch.number.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
-    assert!(batches.iter().all(|batch| batch.payload_is_intact && view.has_predecessor(batch)));
+    assert!(batches.iter().all(|batch| batch.payload_is_intact && view.has_previous_batch(batch)));
     let kinds: Vec<_> = batches[1].records.iter().map(|record| record.kind).collect();
     assert_eq!(kinds, ["hard state", "entry"]);
     let entry = batches[3].records[0];
@@ -67,7 +67,7 @@ fn a_bad_header_breaks_the_chain() {
     let mut disk = sample_disk();
     first_segment(&mut disk)[2 * BLOCK + 20] ^= 1;
     let view = view_log(&disk);
-    let broken = view.batches().filter(|(_, batch)| !view.has_predecessor(batch));
+    let broken = view.batches().filter(|(_, batch)| !view.has_previous_batch(batch));
     assert_eq!(broken.map(|(_, batch)| batch.number.0).collect::<Vec<_>>(), [3]);
 }
 

@@ -13,5 +13,5 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 use crate::testing::{Disk, test_config};
 use crate::{
     BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, LogError, LossRecord,
-    RecoveredGroup, SegmentId, SegmentWrite, SnapshotMark,
+    RecoveredGroup, SegmentId, SegmentWrite, SnapshotPosition,
 };

@@ -20,7 +20,7 @@ type Entries = BTreeMap<Index, EntryRecord>;
 #[derive(Clone, Debug, Default)]
 struct ExpectedGroup {
     hard_state: Option<HardStateRecord>,
-    last_reset: Option<SnapshotMark>,
+    last_reset: Option<SnapshotPosition>,
     retired: bool,
     /// Whether the group has ever left the node, which drops its acknowledged entries.
     has_lost_entries: bool,
@@ -42,7 +42,7 @@ impl ExpectedGroup {
                 self.retired = false;
                 self.entries.clear();
             }
-            Record::Retired => {
+            Record::GroupRetired => {
                 self.last_reset = None;
                 (self.retired, self.has_lost_entries) = (true, true);
                 self.entries.clear();
@@ -117,12 +117,12 @@ impl ModelTest {
             45..50 => self.stage_hard_state(),
             50..52 => self.stage_reset(),
             52..53 => self.stage_retirement(),
-            53..70 => self.seal(),
-            70..85 => self.complete_one(),
-            85..88 => self.complete_all(),
+            53..70 => self.seal_batch(),
+            70..85 => self.complete_one_write(),
+            85..88 => self.complete_all_writes(),
             88..90 => self.seal_idle(),
             90..93 => self.trim(),
-            93..95 => self.rewrite(),
+            93..95 => self.rewrite_oldest_entries(),
             95..97 => self.check_read_back(),
             97..99 => self.create_segments(),
             _ => self.crash(),
@@ -142,9 +142,9 @@ impl ModelTest {
         match record.clone() {
             Record::HardState(state) => self.log.stage_hard_state(group, state),
             Record::Entry(entry) => self.log.stage_entry(group, entry),
-            Record::EntryCopy(entry) => self.log.stage_copy(group, entry),
+            Record::EntryCopy(entry) => self.log.stage_entry_copy(group, entry),
             Record::Reset(mark) => self.log.stage_reset(group, mark),
-            Record::Retired => self.log.stage_retirement(group),
+            Record::GroupRetired => self.log.stage_group_retirement(group),
             Record::RepeatedReset(_) | Record::DataLoss(..) | Record::LossRepaired => {
                 unreachable!("never staged")
             }
@@ -196,7 +196,7 @@ impl ModelTest {
 
     fn stage_retirement(&mut self) {
         let group = self.any_group();
-        self.stage(group, Record::Retired);
+        self.stage(group, Record::GroupRetired);
     }
 
     /// Simulates installing a durable snapshot at `index`, which resets the group's log.
@@ -204,10 +204,13 @@ impl ModelTest {
         self.entry_counter += 1;
         self.snapshot_indices.insert(group, index);
         self.log.trim(group, index);
-        self.stage(group, Record::Reset(SnapshotMark { index, term: Term(self.entry_counter) }));
+        self.stage(
+            group,
+            Record::Reset(SnapshotPosition { index, term: Term(self.entry_counter) }),
+        );
     }
 
-    fn seal(&mut self) {
+    fn seal_batch(&mut self) {
         let mut writes = Vec::new();
         let before = self.log.durable_batch();
         let number = self.log.seal_batch(&mut writes);
@@ -236,7 +239,7 @@ impl ModelTest {
         self.disk.pending_writes.extend(writes);
     }
 
-    /// Adds a model state for each write, as a copy of the previous one. `seal` then applies the staged records.
+    /// Adds an expected state for each batch written, copied from the previous one. `seal_batch` then applies the records.
     fn track_writes(&mut self, writes: &[SegmentWrite]) {
         for write in writes {
             let (number, state) = self.states_by_batch.back().expect("never empty").clone();
@@ -245,10 +248,10 @@ impl ModelTest {
         }
     }
 
-    fn complete_one(&mut self) {
+    fn complete_one_write(&mut self) {
         if !self.disk.pending_writes.is_empty() {
             let position = self.rng.usize(0..self.disk.pending_writes.len());
-            let write = self.disk.complete(position);
+            let write = self.disk.complete_write(position);
             let durable = self.log.write_completed(write);
             self.states_by_batch.retain(|(number, _)| *number >= durable);
             assert_eq!(self.states_by_batch[0].0, durable);
@@ -256,9 +259,9 @@ impl ModelTest {
         assert_eq!(self.disk.pending_writes.len(), self.log.in_flight());
     }
 
-    fn complete_all(&mut self) {
+    fn complete_all_writes(&mut self) {
         while !self.disk.pending_writes.is_empty() {
-            self.complete_one();
+            self.complete_one_write();
         }
     }
 
@@ -279,11 +282,11 @@ impl ModelTest {
     }
 
     /// Rewrites entries that pin the oldest segment, except those that have been replaced.
-    fn rewrite(&mut self) {
+    fn rewrite_oldest_entries(&mut self) {
         let mut from = BatchNumber(0);
         for _ in 0..self.rng.u32(1..4) {
             let bytes_max = self.rng.usize(0..50_000);
-            let Some(span) = self.log.begin_rewrite(from, bytes_max) else { break };
+            let Some(span) = self.log.begin_rewrite_read(from, bytes_max) else { break };
             for (group, entry) in self.decode_span(&span) {
                 let latest =
                     self.latest_state.get(&group).and_then(|g| g.entries.get(&entry.index));
@@ -389,8 +392,8 @@ impl ModelTest {
     /// Makes all records durable, and writes the final empty batch that confirms their durability.
     fn flush_all(&mut self) {
         while self.log.has_staged() || self.log.needs_closing_batch() || self.log.in_flight() > 0 {
-            self.seal();
-            self.complete_all();
+            self.seal_batch();
+            self.complete_all_writes();
             self.create_segments();
             self.seal_idle();
         }

@@ -39,7 +39,7 @@ impl TestLog {
     }
 
     /// Seals the staged records into a batch, and leaves its writes pending in `writes`.
-    pub(super) fn seal(&mut self) -> BatchNumber {
+    pub(super) fn seal_batch(&mut self) -> BatchNumber {
         let number =
             self.log.seal_batch(&mut self.writes).expect("something staged and a segment ready");
         self.create_segments();
@@ -53,12 +53,12 @@ impl TestLog {
     /// Stages one entry and seals its batch, without writing it.
     pub(super) fn seal_entry(&mut self, group: GroupId, index: u64, payload: &[u8]) {
         self.stage(group, index, payload);
-        self.seal();
+        self.seal_batch();
     }
 
     /// Seals one batch and makes it durable.
     pub(super) fn flush(&mut self) -> BatchNumber {
-        let number = self.seal();
+        let number = self.seal_batch();
         self.perform_writes();
         number
     }
@@ -107,7 +107,7 @@ impl TestLog {
         Index(*index)
     }
 
-    pub(super) fn seal_idle(&mut self) {
+    pub(super) fn write_closing_batch(&mut self) {
         self.log.seal_closing_batch(&mut self.writes).expect("something to tell");
         self.perform_writes();
     }
@@ -155,7 +155,7 @@ fn written_records_are_recovered() {
     wal.stage(G2, 1, b"");
     wal.stage(G1, 2, &[9; 9000]);
     assert!(wal.log.has_staged());
-    assert_eq!(wal.seal(), BatchNumber(2));
+    assert_eq!(wal.seal_batch(), BatchNumber(2));
     assert!(!wal.log.has_staged());
     assert_eq!(wal.log.in_flight(), 2);
     wal.perform_writes();
@@ -188,7 +188,7 @@ fn an_entry_replaces_everything_from_its_index_on() {
 fn a_reset_drops_what_came_before_and_nothing_after() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"gone");
-    let mark = SnapshotMark { index: Index(70), term: Term(3) };
+    let mark = SnapshotPosition { index: Index(70), term: Term(3) };
     wal.log.stage_reset(G1, mark);
     wal.append(G1, 71, b"kept");
     let groups = wal.restart();
@@ -199,7 +199,7 @@ fn a_reset_drops_what_came_before_and_nothing_after() {
 fn a_preamble_repeats_what_a_recycled_segment_held() {
     let mut wal = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: None };
-    let mark = SnapshotMark { index: Index(4), term: Term(3) };
+    let mark = SnapshotPosition { index: Index(4), term: Term(3) };
     wal.log.stage_hard_state(G1, state);
     wal.log.stage_reset(G1, mark);
     wal.flush();
@@ -227,7 +227,7 @@ fn a_retired_group_keeps_only_its_hard_state() {
     wal.log.stage_hard_state(G1, state);
     wal.append(G1, 1, b"gone");
     wal.log.trim(G1, Index(1));
-    wal.log.stage_retirement(G1);
+    wal.log.stage_group_retirement(G1);
     wal.append_and_trim(G2, 1..200, 1);
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
     let data_loss =
@@ -237,7 +237,7 @@ fn a_retired_group_keeps_only_its_hard_state() {
         RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
     assert_eq!(wal.restart()[&G1], expected);
 
-    let mark = SnapshotMark::default();
+    let mark = SnapshotPosition::default();
     wal.log.stage_reset(G1, mark);
     wal.append(G1, 1, b"back");
     wal.append_and_trim(G2, 200..400, 1);
@@ -267,14 +267,14 @@ fn one_group_keeps_the_oldest_segment_and_is_named() {
     assert_eq!(wal.log.live_segments(), 1);
 }
 
-/// Reads back and rewrites the entries that pin the oldest segment.
+/// Copies the entries that keep the oldest segment in use to the end of the log.
 fn rewrite_oldest_entries(wal: &mut TestLog) {
     let mut from = BatchNumber(0);
-    while let Some(span) = wal.log.begin_rewrite(from, 2 * BLOCK) {
+    while let Some(span) = wal.log.begin_rewrite_read(from, 2 * BLOCK) {
         let start = usize::try_from(span.offset).expect("small");
         let bytes = wal.segment_file(span.segment)[start..start + span.length].to_vec();
         for (group, entry) in span.decode(&bytes).expect("as written") {
-            wal.log.stage_copy(group, entry);
+            wal.log.stage_entry_copy(group, entry);
         }
         from = span.last_batch().next();
         wal.log.end_read(&span);
@@ -334,10 +334,10 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
 fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"dropped");
-    wal.log.stage_reset(G1, SnapshotMark { index: Index(5), term: Term(1) });
+    wal.log.stage_reset(G1, SnapshotPosition { index: Index(5), term: Term(1) });
     wal.stage(G1, 6, b"kept");
-    wal.log.stage_copy(G1, make_entry(1, b"dropped"));
-    wal.log.stage_copy(G1, make_entry(5, b"dropped"));
+    wal.log.stage_entry_copy(G1, make_entry(1, b"dropped"));
+    wal.log.stage_entry_copy(G1, make_entry(5, b"dropped"));
     wal.flush();
     assert_eq!(wal.log.first_stored_index(G1), Some(Index(6)));
     assert_eq!(indices(&wal.restart()[&G1]), [6]);
@@ -402,7 +402,7 @@ fn refilling_a_hole_identically_does_not_revive_later_batches() {
     // Only the restart counter in the header distinguishes the rewritten batch from the lost one in the checksum chain.
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"one");
-    wal.seal_idle();
+    wal.write_closing_batch();
     wal.seal_entry(G1, 2, b"same");
     wal.seal_entry(G1, 3, b"stale");
     wal.lose_all_but_last_write();
@@ -573,7 +573,7 @@ fn a_lost_header_of_the_newest_segment_is_detected() {
             wal.log.trim(G1, Index(index.saturating_sub(6)));
         }
         wal.append(G1, index + 1, b"acknowledged");
-        wal.seal_idle();
+        wal.write_closing_batch();
         let newest = wal.log.head_segment().expect("one was begun");
         let head = before.files[&newest][..BLOCK].to_vec();
         assert_eq!(head.iter().all(|&byte| byte == 0), segments < 9, "used again in the end");
@@ -601,7 +601,7 @@ fn a_log_of_nothing_but_headers_is_refused() {
 fn a_missing_segment_file_is_detected() {
     let mut wal = TestLog::new(16);
     wal.append_each(G1, 1..60, &[1; 3000]);
-    wal.seal_idle();
+    wal.write_closing_batch();
     let segments = wal.log.live_segments();
     assert!(segments > 3);
     for (position, (&segment, _)) in wal.disk.files.iter().enumerate() {
@@ -618,7 +618,7 @@ fn a_log_with_another_identity_is_rejected() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"");
     let mut foreign = wal.config;
-    foreign.identity.node = NodeId(7);
+    foreign.owner.node = NodeId(7);
     let error = wal.disk.recover(&foreign).expect_err("another node's");
     assert_eq!(error.to_string(), "segment-0 belongs to node 2, not to node 7");
 

@@ -88,7 +88,7 @@ fate! {
         /// The command may have been executed, but its result is unavailable: its sequence is below `lowest_awaited`,
         /// or its reply does not fit the frame.
         Forgotten,
-        /// The sequence lies too far above `lowest_awaited`.
+        /// The command's sequence number is too far above the session's oldest unanswered one (`lowest_awaited`).
         WindowExceeded,
         /// A command of this kind is not known here.
         UnknownCommand,

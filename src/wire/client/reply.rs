@@ -130,13 +130,13 @@ impl ReplyBuilder {
 
     /// Appends a `Reply` frame with the answers to `out`, and clears the builder.
     pub fn encode(&mut self, head: &ReplyHead, out: &mut Vec<u8>) {
-        self.encode_with(head, None, out);
+        self.encode_with_detail(head, None, out);
     }
 
     /// Appends a `Reply` frame that rejects the whole request, with a human-readable `detail`. Drops any collected answers.
     pub fn encode_refusal(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         self.clear();
-        self.encode_with(head, detail, out);
+        self.encode_with_detail(head, detail, out);
     }
 
     /// Replaces the answers with redirects from ascending slot ranges to groups, when a full group rejects a frame.
@@ -168,7 +168,7 @@ impl ReplyBuilder {
         self.notes.clear();
     }
 
-    fn encode_with(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
+    fn encode_with_detail(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         let unless_empty = |is_empty, field| if is_empty { Field::Absent } else { field };
         let detail =
             detail.map_or(Field::Absent, |text| Field::bytes(truncate_detail(text).as_bytes()));
@@ -181,7 +181,7 @@ impl ReplyBuilder {
             Field::U64(head.epoch),
             Field::U32(head.group.0),
             Field::U8(head.outcome.number()),
-            unless_empty(self.answers.is_empty(), Field::structs(&self.answers)),
+            unless_empty(self.answers.is_empty(), Field::from_structs(&self.answers)),
             unless_empty(self.data.is_empty(), Field::bytes(&self.data)),
             detail,
             unless_empty(!has_notes, Field::bytes(&self.notes)),
@@ -246,7 +246,7 @@ pub struct ReplyView<'a> {
     pub head: ReplyHead,
     /// A human-readable reason if the frame was rejected, or else empty.
     pub detail: &'a str,
-    /// The encoded events of the frame's scripts (`schema/scripts.md`).
+    /// The encoded records of what the frame's scripts did, for statistics, `MONITOR` and `ACL LOG` (`schema/scripts.md`).
     pub notes: &'a [u8],
     /// The encoded answers; at most `FRAME_COMMANDS_MAX`.
     answers: &'a [EncodedAnswer],

@@ -55,7 +55,7 @@ pub enum Request<'a> {
 }
 
 impl Request<'_> {
-    /// Returns the request's ID and group, like [`peek_route`].
+    /// Returns the request's ID and group, like [`peek_id_and_group`].
     pub const fn id_and_group(&self) -> (u64, GroupId) {
         match *self {
             Self::Write(WriteBatch { request, group, .. })
@@ -80,13 +80,13 @@ pub struct WriteBatch<'a> {
     pub lowest_awaited: Sequence,
     /// Whether the commands are all-or-nothing. If so, their sequences are consecutive and their keys share one slot.
     pub atomic: bool,
-    batch: Batch<'a>,
+    batch: OperationBatch<'a>,
 }
 
 impl<'a> WriteBatch<'a> {
     /// Returns the number of commands.
     pub fn len(&self) -> usize {
-        self.batch.rows.len()
+        self.batch.headers.len()
     }
 
     /// Whether there are no commands.
@@ -96,7 +96,10 @@ impl<'a> WriteBatch<'a> {
 
     /// Whether there is a command at this position, and it has the flag.
     pub fn has_flag(&self, position: usize, flag: u8) -> bool {
-        self.batch.rows.get(position).is_some_and(|row| schema::Operation(*row).flags() & flag != 0)
+        self.batch
+            .headers
+            .get(position)
+            .is_some_and(|row| schema::Operation(*row).flags() & flag != 0)
     }
 
     /// The commands in order.
@@ -112,13 +115,13 @@ pub struct ReadBatch<'a> {
     pub request: u64,
     /// The target group.
     pub group: GroupId,
-    batch: Batch<'a>,
+    batch: OperationBatch<'a>,
 }
 
 impl<'a> ReadBatch<'a> {
     /// Returns the number of reads.
     pub fn len(&self) -> usize {
-        self.batch.rows.len()
+        self.batch.headers.len()
     }
 
     /// Whether there are no reads.
@@ -220,7 +223,7 @@ impl Operation<'_> {
 #[derive(Clone, Debug)]
 pub struct Operations<'a> {
     /// The remaining commands.
-    rows: slice::Iter<'a, EncodedOperation>,
+    headers: slice::Iter<'a, EncodedOperation>,
     /// The concatenated keys and values of the remaining commands.
     data: &'a [u8],
 }
@@ -230,7 +233,7 @@ impl<'a> Iterator for Operations<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Operation<'a>> {
-        let row = schema::Operation(*self.rows.next()?);
+        let row = schema::Operation(*self.headers.next()?);
         Some(Operation {
             sequence: Sequence(row.sequence()),
             kind: OperationKind::from_number(row.kind()),
@@ -249,14 +252,14 @@ impl<'a> Iterator for Operations<'a> {
                 + row.value_length() as usize
                 + row.expected_length() as usize
         };
-        let (before, rest) = self.rows.as_slice().split_at(skipped.min(self.rows.len()));
+        let (before, rest) = self.headers.as_slice().split_at(skipped.min(self.headers.len()));
         self.take_bytes(before.iter().map(size).sum());
-        self.rows = rest.iter();
+        self.headers = rest.iter();
         self.next()
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.rows.len(), Some(self.rows.len()))
+        (self.headers.len(), Some(self.headers.len()))
     }
 }
 
@@ -275,25 +278,25 @@ pub(super) type EncodedOperation = [u8; size_of::<schema::Operation>()];
 
 /// A frame's command headers and data, with validated lengths.
 #[derive(Clone, Copy, Debug)]
-struct Batch<'a> {
+struct OperationBatch<'a> {
     /// The command headers; at most `FRAME_COMMANDS_MAX`, each within the size limits.
-    rows: &'a [EncodedOperation],
+    headers: &'a [EncodedOperation],
     /// The concatenated keys and values of the commands.
     data: &'a [u8],
 }
 
-impl<'a> Batch<'a> {
+impl<'a> OperationBatch<'a> {
     fn validated(
-        rows: &'a [EncodedOperation],
+        headers: &'a [EncodedOperation],
         data: &'a [[u8; 1]],
         check: impl Fn(usize, &schema::Operation) -> Result<(), WireError>,
     ) -> Result<Self, WireError> {
-        let (count, max) = (rows.len(), FRAME_COMMANDS_MAX);
+        let (count, max) = (headers.len(), FRAME_COMMANDS_MAX);
         if count > max {
             return Err(WireError::TooManyItems { what: "commands", count, max });
         }
         let mut claimed = 0;
-        for (position, &row) in rows.iter().enumerate() {
+        for (position, &row) in headers.iter().enumerate() {
             let row = schema::Operation(row);
             check(position, &row)?;
             claimed += checked_length(position, &row)?;
@@ -302,11 +305,11 @@ impl<'a> Batch<'a> {
         if claimed != data.len() {
             return Err(WireError::DataLength { claimed, present: data.len() });
         }
-        Ok(Self { rows, data })
+        Ok(Self { headers, data })
     }
 
     fn operations(&self) -> Operations<'a> {
-        Operations { rows: self.rows.iter(), data: self.data }
+        Operations { headers: self.headers.iter(), data: self.data }
     }
 }
 
@@ -365,7 +368,7 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
         FrameKind::Write => parse_write_batch(frame.body).map(Request::Write),
         FrameKind::Read => parse_read_batch(frame.body).map(Request::Read),
         FrameKind::OpenSession => {
-            let (request, group) = peek_route(frame)?;
+            let (request, group) = peek_id_and_group(frame)?;
             let open = FlatTable::root(frame.body)?;
             let owner = SessionOwner::from_words([
                 open.u64(schema::OpenSession::VT_NODE)?,
@@ -375,12 +378,12 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
             Ok(Request::OpenSession { request, group, owner })
         }
         FrameKind::CloseSession => {
-            let (request, group) = peek_route(frame)?;
+            let (request, group) = peek_id_and_group(frame)?;
             let close = FlatTable::root(frame.body)?;
             let session = SessionId(close.u64(schema::CloseSession::VT_SESSION)?);
             Ok(Request::CloseSession { request, group, session })
         }
-        FrameKind::MapRequest => Ok(Request::Map { request: peek_route(frame)?.0 }),
+        FrameKind::MapRequest => Ok(Request::Map { request: peek_id_and_group(frame)?.0 }),
         other => Err(WireError::UnexpectedKind(other)),
     }
 }
@@ -391,8 +394,10 @@ fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
         write.required_vector(schema::Write::VT_OPERATIONS)?,
         write.required_vector(schema::Write::VT_DATA)?,
     );
-    let (atomic, batch) =
-        (write.u8(schema::Write::VT_ATOMIC)? != 0, Batch::validated(rows, data, |_, _| Ok(()))?);
+    let (atomic, batch) = (
+        write.u8(schema::Write::VT_ATOMIC)? != 0,
+        OperationBatch::validated(rows, data, |_, _| Ok(()))?,
+    );
     if atomic {
         check_atomic(batch.operations())?;
     }
@@ -415,7 +420,7 @@ fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
     Ok(ReadBatch {
         request: read.u64(schema::Read::VT_REQUEST)?,
         group: GroupId(read.u32(schema::Read::VT_GROUP)?),
-        batch: Batch::validated(rows, data, check_is_read)?,
+        batch: OperationBatch::validated(rows, data, check_is_read)?,
     })
 }
 
@@ -426,7 +431,7 @@ fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
 /// # Errors
 /// If the frame is no request or its structure is broken; `parse_request` may still fail where this
 /// succeeds.
-pub fn peek_route(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError> {
+pub fn peek_id_and_group(frame: &Frame<'_>) -> Result<(u64, GroupId), WireError> {
     let (request, group) = match frame.kind {
         FrameKind::Write => (schema::Write::VT_REQUEST, Some(schema::Write::VT_GROUP)),
         FrameKind::Read => (schema::Read::VT_REQUEST, Some(schema::Read::VT_GROUP)),

@@ -97,7 +97,7 @@ impl RequestBuilder {
     /// # Panics
     /// If the key, value or expected value breaks a limit, or the frame is full (see `fits`).
     pub fn push(&mut self, operation: &Operation<'_>) {
-        self.push_with(operation, 0, |_| {});
+        self.push_with_value_tail(operation, 0, |_| {});
     }
 
     /// Adds a command whose value continues with the `more` bytes that `write` appends.
@@ -105,7 +105,7 @@ impl RequestBuilder {
     /// # Panics
     /// As `push`, and if `write` appends another number of bytes.
     #[inline]
-    pub fn push_with(
+    pub fn push_with_value_tail(
         &mut self,
         operation: &Operation<'_>,
         more: usize,
@@ -248,7 +248,7 @@ const fn write_fields<'a>(
         Field::U64(session.0),
         Field::U64(lowest_awaited.0),
         Field::U32(group.0),
-        Field::structs(rows),
+        Field::from_structs(rows),
         data,
         if atomic { Field::U8(1) } else { Field::Absent },
     ]
@@ -261,7 +261,7 @@ const fn read_request_fields<'a>(
     rows: &'a [EncodedOperation],
     data: Field<'a>,
 ) -> [Field<'a>; 4] {
-    [Field::U64(request), Field::U32(group.0), Field::structs(rows), data]
+    [Field::U64(request), Field::U32(group.0), Field::from_structs(rows), data]
 }
 
 /// The maximum bytes of a frame after its commands' data: a zero, and padding.

@@ -77,7 +77,7 @@ fn writes_arrive_as_they_were_sent() {
         assert_eq!((batch.lowest_awaited, batch.len()), (lowest, commands.len()));
         assert!(!batch.atomic);
         assert!(batch.operations().eq(commands.iter().map(Command::operation)));
-        assert_eq!(peek_route(&frame), Ok((request, group)));
+        assert_eq!(peek_id_and_group(&frame), Ok((request, group)));
     }
 }
 
@@ -141,7 +141,7 @@ fn reads_arrive_as_they_were_sent() {
     builder.push_get(b"two");
     let buffer = encode_aligned(|out| builder.encode_read(9, GroupId(4), out));
     let frame = sole_frame(&buffer);
-    assert_eq!(peek_route(&frame), Ok((9, GroupId(4))));
+    assert_eq!(peek_id_and_group(&frame), Ok((9, GroupId(4))));
     let Ok(Request::Read(batch)) = parse_request(&frame) else { panic!("no read") };
     assert!(batch.operations().map(|operation| operation.key).eq([&b"one"[..], b"two"]));
     assert!(batch.operations().all(|operation| operation.kind == OperationKind::Get));
@@ -166,7 +166,7 @@ fn session_and_map_requests_round_trip() {
     let expected = "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }";
     assert_eq!(read(&close), expected);
     assert_eq!(read(&map), "Map { request: 3 }");
-    let routes = [&open, &close, &map].map(|frame| peek_route(frame).expect("a route"));
+    let routes = [&open, &close, &map].map(|frame| peek_id_and_group(frame).expect("a route"));
     assert_eq!(routes, [(1, group), (2, group), (3, GroupId(0))]);
 }
 
@@ -395,8 +395,9 @@ fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
                 Operation { sequence, kind: OperationKind::Call, flags: 0, key, value, expected };
             whole.push(&operation);
             let (value, rest) = value.split_at(random.usize(..=value.len()));
-            builder
-                .push_with(&Operation { value, ..operation }, rest.len(), |out| out.extend(rest));
+            builder.push_with_value_tail(&Operation { value, ..operation }, rest.len(), |out| {
+                out.extend(rest);
+            });
         }
         if random.bool() {
             whole.make_atomic();

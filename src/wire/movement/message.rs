@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, Index, NodeId, Slot};
 use sunstar_placement::SlotInventory;
 
-use super::{Fields, SlotAssignment, parse_groups, parse_holdings, parse_slot, read_ranges};
+use super::{Fields, SlotAssignment, parse_groups, parse_held_ranges, parse_slot, read_ranges};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind};
@@ -17,12 +17,12 @@ pub enum Message<'a> {
     TransitionWanted {
         /// The requesting group.
         group: GroupId,
-        /// The shard map epoch of the transition.
+        /// The shard map epoch whose slot changes are requested.
         epoch: u64,
     },
-    /// The response to `TransitionWanted`.
+    /// The slots that a group gains and loses in a shard map epoch, in response to `TransitionWanted`.
     Transition {
-        /// The shard map epoch of the transition.
+        /// The shard map epoch in which the group gains and loses these slots.
         epoch: u64,
         /// The slots that the group gains, with their source groups.
         gained_slots: Vec<SlotRun>,
@@ -40,7 +40,7 @@ pub enum Message<'a> {
     },
     /// Informs the source group that the destination group in `slots` will never serve these frozen slots.
     Refused {
-        /// The epoch in which the slots were frozen.
+        /// The shard map epoch in which the source group stopped serving the slots to migrate them.
         epoch: u64,
         /// The refused slots.
         slots: Vec<SlotRun>,
@@ -60,7 +60,7 @@ pub enum Message<'a> {
         /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
         quota: u64,
     },
-    /// Informs the destination group that the slot is queued. An `Offer` follows when it is ready.
+    /// Informs the destination group that the slot is queued for migration. An `Offer` follows when it is ready.
     SlotQueued {
         /// The shard map epoch of the migration.
         epoch: u64,
@@ -114,7 +114,7 @@ pub enum Message<'a> {
     },
     /// Informs a group's other voters that a member cannot reach some of them, or is otherwise unfit to lead.
     LinkBroken {
-        /// The member that is unfit to lead.
+        /// The group member that is unfit to lead.
         node: NodeId,
         /// The little-endian IDs of the unreachable voters. Empty for any other reason, or from an older release.
         unreachable: &'a [[u8; 8]],
@@ -135,7 +135,7 @@ pub enum Message<'a> {
     Progress {
         /// The reporting group.
         group: GroupId,
-        /// The epoch that the group has reached.
+        /// The shard map epoch that the group has reached.
         epoch: u64,
         /// The epoch whose membership the group has adopted.
         members_epoch: u64,
@@ -154,7 +154,7 @@ pub enum Message<'a> {
         /// The recovery round; 0 only checks that the group is reachable.
         round: u64,
     },
-    /// The response to `Census`, which a halted group also sends unprompted.
+    /// A group's list of its slots for disaster recovery. It answers `Census`; a halted group also sends it unprompted.
     Inventory(InventoryReport),
     /// The meta group's decision on which slots the group serves after a recovery.
     Award(SlotAssignment),
@@ -165,13 +165,13 @@ pub enum Message<'a> {
 pub struct InventoryReport {
     /// The reporting group.
     pub group: GroupId,
-    /// The epoch that the group has reached.
+    /// The shard map epoch that the group has reached.
     pub epoch: u64,
     /// The epoch of the shard map at the group's leader.
     pub map_epoch: u64,
-    /// The recovery round for which the group is halted; 0 if none.
+    /// The round of disaster recovery for which the group's slot migrations are halted; 0 if none.
     pub round: u64,
-    /// The index of the entry that halted the group; 0 if it is not halted.
+    /// The index of the log entry that halted the group's slot migrations for recovery; 0 if they are not halted.
     pub halt_index: Index,
     /// The groups that were declared lost when this group was recovered.
     pub lost_groups: Vec<GroupId>,
@@ -249,7 +249,7 @@ impl Message<'_> {
                 next: it.round,
                 name: it.halt_index,
                 groups: &it.lost_groups,
-                arriving: it.inventory.is_recovered.into(),
+                arriving: it.inventory.is_force_recovered.into(),
                 holdings: &it.inventory.ranges,
                 data: &it.txn_records,
                 ..none
@@ -311,8 +311,8 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             halt_index: name,
             lost_groups: parse_groups(&step)?,
             inventory: SlotInventory {
-                is_recovered: step.arriving() > 0,
-                ranges: parse_holdings(&step)?,
+                is_force_recovered: step.arriving() > 0,
+                ranges: parse_held_ranges(&step)?,
             },
             txn_records: data.to_vec(),
         }),

@@ -9,7 +9,7 @@ use crate::frame::{Frame, FrameKind, scan_trusted};
 use crate::generated::movement as schema;
 use crate::map::SlotRun;
 
-/// The maximum size of an entry that raises its group's version, sets its date, or only advances time.
+/// The maximum bytes of a log entry that only raises the cluster version, sets the wall time offset or advances time.
 const SMALL_ENTRY_BYTES_MAX: usize = 128;
 
 /// An internal command in a group's log, which a server rather than a client has proposed.
@@ -17,7 +17,7 @@ const SMALL_ENTRY_BYTES_MAX: usize = 128;
 pub enum Order<'a> {
     /// Advances the group to the next shard map epoch.
     BeginEpoch {
-        /// The new epoch.
+        /// The new shard map epoch.
         epoch: u64,
         /// The slots that the group gains, with their source groups.
         gained_slots: Vec<SlotRun>,
@@ -26,9 +26,9 @@ pub enum Order<'a> {
     },
     /// Moves the group directly to a later epoch, regardless of skipped epochs and unfinished migrations.
     Adopt {
-        /// The new epoch.
+        /// The new shard map epoch.
         epoch: u64,
-        /// The epoch in which the group was created.
+        /// The shard map epoch in which the group was created.
         created_epoch: u64,
         /// All slots that the group will own, with their likely current holders; group 0 if unknown.
         owned_slots: Vec<SlotRun>,
@@ -44,7 +44,7 @@ pub enum Order<'a> {
     Thaw {
         /// The migrating slot.
         slot: Slot,
-        /// The log index that identifies the slot's freeze.
+        /// The index of the log entry that froze the slot (stopped serving it) for this migration.
         freeze_index: Index,
     },
     /// Stores a chunk of an incoming slot.
@@ -85,12 +85,12 @@ pub enum Order<'a> {
         epoch: u64,
         /// The migrating slot.
         slot: Slot,
-        /// The log index that identifies the slot's freeze.
+        /// The index of the log entry that froze the slot (stopped serving it) for this migration.
         freeze_index: Index,
     },
     /// Records that the group's membership matches the shard map of this epoch.
     MembersSettled {
-        /// The epoch whose membership was reached.
+        /// The shard map epoch whose membership change the group has completed.
         epoch: u64,
     },
     /// A command of the shard master. In the meta group only.
@@ -113,7 +113,8 @@ pub enum Order<'a> {
         /// rebalances.
         auto_rebalance: Option<bool>,
     },
-    /// Raises the group's cluster version from the next entry on, unless another epoch has begun. It is alone in its entry.
+    /// Raises the group's cluster version from the next log entry on, unless another shard map epoch has begun. It is
+    /// the only command in its entry.
     Raise {
         /// The shard master's current epoch; 0 for other groups.
         epoch: u64,
@@ -122,7 +123,7 @@ pub enum Order<'a> {
     },
     /// Sets the offset from the group's log time to wall time.
     SetDate {
-        /// The microseconds by which wall time is ahead of log time; may be negative.
+        /// The microseconds by which wall time is ahead of the log entries' timestamps; may be negative.
         offset_micros: i64,
     },
     /// Evicts keys, unless they have changed since they were chosen.
@@ -140,24 +141,24 @@ pub enum Order<'a> {
         /// The groups that the operator has declared to have no replica left.
         lost_groups: Vec<GroupId>,
     },
-    /// Halts all slot migration until `Settle`.
+    /// Halts all slot migration during disaster recovery, until `Settle` assigns the group its slots.
     Halt {
-        /// The recovery round that requested the halt.
+        /// The round of disaster recovery that halts the slot migrations.
         round: u64,
     },
-    /// Ends a `Halt`, and assigns the group its slots.
+    /// Assigns the group its slots after disaster recovery, and resumes the migrations that `Halt` stopped.
     Settle(SlotAssignment),
     /// Records the result of a disaster recovery, and starts a new epoch. In the meta group only.
     Reconcile {
-        /// The new epoch.
+        /// The shard map epoch that begins after the disaster recovery.
         epoch: u64,
-        /// The newest map that any node has: see `schema/map.fbs`.
+        /// The newest shard map that any node has: see `schema/map.fbs`.
         map: &'a [u8],
         /// The lost groups, which are removed from the map.
         lost_groups: Vec<GroupId>,
         /// The slots that may have lost writes.
         suspect_slots: Vec<SlotRun>,
-        /// The slots that restart empty.
+        /// The slots that restart without data after the disaster recovery.
         emptied_slots: Vec<SlotRun>,
         /// The slots of transactions that may be only partly applied.
         torn_slots: Vec<SlotRun>,
@@ -167,11 +168,11 @@ pub enum Order<'a> {
 /// The slots that a disaster recovery assigns to one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotAssignment {
-    /// The epoch from which the group resumes.
+    /// The shard map epoch from which the group resumes after disaster recovery.
     pub epoch: u64,
-    /// The recovery round.
+    /// The round of disaster recovery that made this assignment.
     pub round: u64,
-    /// The index of the entry that halted the group for this round.
+    /// The index of the log entry that halted the group's slot migrations for this round of disaster recovery.
     pub halt_index: Index,
     /// All slots that the group must serve.
     pub slots: Vec<SlotRun>,
@@ -190,7 +191,8 @@ impl SlotAssignment {
 }
 
 impl Order<'_> {
-    /// An empty eviction, which only advances log time. Since cluster version 6, its entry removes no expired keys either.
+    /// A no-op (an eviction of no keys) whose log entry only advances the group's clock by its timestamp. Since cluster
+    /// version 6, that entry removes no expired keys either.
     pub const ADVANCE_TIME: Order<'static> = Order::Evict { victims: &[] };
 
     /// Whether an entry with this payload is [`Self::ADVANCE_TIME`].
@@ -206,8 +208,8 @@ impl Order<'_> {
         }
     }
 
-    /// Returns the offset from log time to wall time that an entry with this payload sets, if any.
-    pub fn date_offset(payload: &[u8]) -> Option<i64> {
+    /// Returns the offset from log entry timestamps to wall time, if an entry with this payload sets it.
+    pub fn wall_time_offset(payload: &[u8]) -> Option<i64> {
         match Self::parse_small_entry(payload)? {
             Order::SetDate { offset_micros } => Some(offset_micros),
             _ => None,

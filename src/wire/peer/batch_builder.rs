@@ -175,9 +175,9 @@ impl PeerBatchBuilder {
         assert!(length <= PEER_FRAME_BODY_MAX, "a batch of {length} bytes");
         let body_start = out.len() + HEADER_LEN;
         if self.messages.is_empty() {
-            self.finish_flat(out);
+            self.finish_appends_and_acks(out);
         } else {
-            self.finish_with_tables(out);
+            self.finish_mixed_batch(out);
         }
         // Check the estimate on every frame. Otherwise an underestimate would show only when a peer rejects a full frame.
         let written = out.len() - body_start;
@@ -190,22 +190,22 @@ impl PeerBatchBuilder {
         self.clocks.clear();
     }
 
-    fn finish_flat(&self, out: &mut Vec<u8>) {
+    fn finish_appends_and_acks(&self, out: &mut Vec<u8>) {
         let fields = [
             Field::bytes(&[]),
-            Field::structs(&self.appends),
-            Field::structs(&self.entries),
+            Field::from_structs(&self.appends),
+            Field::from_structs(&self.entries),
             Field::ChunkedBytes(&self.payloads),
-            Field::structs(&self.acknowledgements),
+            Field::from_structs(&self.acknowledgements),
             Field::U8(self.versions.newest.0),
             Field::U8(self.versions.in_force.0),
-            if self.clocks.is_empty() { Field::Absent } else { Field::structs(&self.clocks) },
+            if self.clocks.is_empty() { Field::Absent } else { Field::from_structs(&self.clocks) },
             if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
         ];
         append_flat_frame(FrameKind::PeerBatch, &fields, out);
     }
 
-    fn finish_with_tables(&mut self, out: &mut Vec<u8>) {
+    fn finish_mixed_batch(&mut self, out: &mut Vec<u8>) {
         let payloads = Some(match &self.payloads[..] {
             [only] => self.encoder.bytes(only),
             parts => self.encoder.bytes(&parts.iter().map(|it| &**it).collect::<Vec<_>>().concat()),
@@ -327,7 +327,7 @@ impl PeerBatchBuilder {
                 (schema::Body::SurveyResponse, response.as_union_value())
             }
             PeerBody::State(message) => {
-                let table = schema::State::create(fbb, &state_args(message));
+                let table = schema::State::create(fbb, &hash_message_args(message));
                 (schema::Body::State, table.as_union_value())
             }
             _ => return None,
@@ -428,7 +428,7 @@ impl PeerBatchBuilder {
     }
 }
 
-fn state_args(message: HashMessage) -> schema::StateArgs {
+fn hash_message_args(message: HashMessage) -> schema::StateArgs {
     use schema::StateTopic as Topic;
     let (topic, index, hash) = match message {
         HashMessage::Ask { index } => (Topic::Ask, index, 0),

@@ -49,8 +49,11 @@ impl<'a> PeerBatchView<'a> {
     }
 
     /// The messages: appends, acknowledgements, then all others, each in the order in which they were added.
-    pub fn messages(&self) -> Messages<'a> {
-        Messages { packed: self.packed.clone(), tables: self.tables.map(|tables| tables.iter()) }
+    pub fn messages(&self) -> PeerMessageIter<'a> {
+        PeerMessageIter {
+            appends_and_acks: self.packed.clone(),
+            other_messages: self.tables.map(|tables| tables.iter()),
+        }
     }
 
     /// Returns the sender's clock samples, which must be processed after the messages.
@@ -66,17 +69,17 @@ impl<'a> PeerBatchView<'a> {
 
 /// The messages of a batch, in order.
 #[derive(Clone)]
-pub struct Messages<'a> {
-    packed: PackedMessages<'a>,
-    tables: Option<TablesIter<'a, schema::Message<'a>>>,
+pub struct PeerMessageIter<'a> {
+    appends_and_acks: PackedMessages<'a>,
+    other_messages: Option<TablesIter<'a, schema::Message<'a>>>,
 }
 
-impl<'a> Iterator for Messages<'a> {
+impl<'a> Iterator for PeerMessageIter<'a> {
     type Item = PeerMessage<'a>;
 
     fn next(&mut self) -> Option<PeerMessage<'a>> {
-        self.packed.next().or_else(|| {
-            let message = self.tables.as_mut()?.next()?;
+        self.appends_and_acks.next().or_else(|| {
+            let message = self.other_messages.as_mut()?.next()?;
             let (group, term) = (GroupId(message.group()), Term(message.term()));
             Some(PeerMessage { group, term, body: parse_body(&message) })
         })
@@ -191,15 +194,15 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
         }
         schema::Body::ProposeResponse => {
             let response = message.body_as_propose_response().expect(MISSING_BODY_PANIC);
-            let result = read_result(&response);
+            let result = parse_propose_result(&response);
             PeerBody::ProposeResponse { request: response.request(), result }
         }
-        _ => parse_node_body(message),
+        _ => parse_non_raft_body(message),
     }
 }
 
 /// Parses a node-level message, as opposed to a message of Raft itself.
-fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
+fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
         schema::Body::SnapshotChunk => {
             parse_chunk(&message.body_as_snapshot_chunk().expect(MISSING_BODY_PANIC))
@@ -246,7 +249,9 @@ fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             super::MemoryMessage::decode(&message.body_as_room().expect(MISSING_BODY_PANIC))
                 .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room)
         }
-        schema::Body::State => parse_state(&message.body_as_state().expect(MISSING_BODY_PANIC)),
+        schema::Body::State => {
+            parse_hash_message(&message.body_as_state().expect(MISSING_BODY_PANIC))
+        }
         other => PeerBody::Unknown { kind: other.0 },
     }
 }
@@ -261,7 +266,7 @@ fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<
     }
 }
 
-fn parse_state<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
+fn parse_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
     use schema::StateTopic as Topic;
     let (index, hash) = (Index(table.index()), table.hash());
     PeerBody::State(match table.topic() {
@@ -276,7 +281,9 @@ fn parse_state<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
     })
 }
 
-fn read_result(response: &schema::ProposeResponse<'_>) -> Result<(Term, Index), PeerRefusal> {
+fn parse_propose_result(
+    response: &schema::ProposeResponse<'_>,
+) -> Result<(Term, Index), PeerRefusal> {
     match response.refusal().0 {
         0 => Ok((Term(response.term()), Index(response.index()))),
         reason => {

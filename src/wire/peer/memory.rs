@@ -8,19 +8,19 @@ use crate::generated::peer as schema;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryMessage<'a> {
     /// A leader asks a member to reserve memory.
-    Ask(Reserve),
-    /// A member's response to `Ask`.
+    Ask(ReserveRequest),
+    /// A member's response to `Ask`, with the memory that it has reserved.
     Offer(MemoryOffer),
-    /// A member asks the leader to release the group's unused reservation.
+    /// A member asks the leader to release the memory that is reserved for the group but unused.
     Reclaim,
     /// A member lacks the memory for the next entry, and asks its leader for the current state.
     Stalled {
-        /// The largest state that the member can hold.
+        /// The maximum bytes of the group's state that the member has memory for.
         bytes: u64,
     },
     /// A member's node is over its memory limit, and asks the leader to evict keys. Only in cluster version 5.
     Shrink {
-        /// The target size of the state.
+        /// The size in bytes to which the group's state should shrink.
         bytes: u64,
     },
     /// A member's node seems to be over its memory limit, and asks the leader for the group's usage.
@@ -36,18 +36,18 @@ pub enum MemoryMessage<'a> {
         data: u64,
         /// The bytes of `data` that another group may count too.
         unsure: u64,
-        /// The part of `data` that the policy may evict.
+        /// The bytes of the group's data that `maxmemory-policy` allows evicting.
         evictable: u64,
-        /// The bytes of `evictable` in keys that waiting commands use.
+        /// The part of `evictable`, in bytes, that is in keys used by commands waiting for memory.
         spared: u64,
         /// The eviction ranks of a sample of the evictable keys, encoded as in `schema/peer.fbs`.
         ranks: &'a [u8],
     },
-    /// A member asks the leader to evict keys, based on a `Report`.
+    /// A member asks the leader to evict keys, based on the memory usage in the leader's `Report`.
     Evict {
         /// The maximum bytes to evict.
         bytes: u64,
-        /// The minimum bytes of data to keep.
+        /// The size in bytes below which the leader must not shrink the group's data by this eviction.
         data: u64,
         /// Only keys that are at least as cold as this eviction rank are evicted.
         rank_min: u64,
@@ -56,33 +56,34 @@ pub enum MemoryMessage<'a> {
 
 /// A request to reserve memory, which replaces the sender's earlier requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reserve {
+pub struct ReserveRequest {
     /// The request's number, which increases per process.
     pub number: u64,
-    /// The size of the sender's state.
+    /// The size in bytes of the group's state on the sender.
     pub size: u64,
-    /// The smallest reservation that is useful to a waiting command or incoming slot; 0 if none waits.
+    /// The fewest reserved bytes that would help a command or incoming slot that waits for memory; 0 if none waits.
     pub least: u64,
-    /// The reservation that the waiting command or slot should get, even if other groups must release memory.
+    /// The bytes to reserve for a command or migrating slot that waits for memory, even if other groups must release some.
     pub needed: u64,
-    /// The reservation to make if memory is free. From now on the sender uses at most the larger of this and `needed`.
+    /// The bytes to reserve if memory is free. From now on the sender uses at most the larger of this and `needed`.
     pub desired: u64,
     /// The last log entry that may rely on an earlier memory reservation; `None` in a group with several Raft logs.
     pub fence: Option<Index>,
-    /// Whether eviction is forbidden for the waiting command, which might be rejected anyway. Since cluster version 6.
+    /// Whether no keys may be evicted for the command that waits for memory, because it might be rejected anyway. Since
+    /// cluster version 6.
     pub no_eviction: bool,
 }
 
-/// A member's answer to a [`Reserve`].
+/// A member's answer to a [`ReserveRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryOffer {
     /// The number of the reservation request that this offer answers.
     pub number: u64,
     /// The bytes that are reserved.
     pub bytes: u64,
-    /// Whether the reservation suffices, or may still grow.
+    /// Whether the reserved memory covers the request, or more may follow.
     pub verdict: ReservationStatus,
-    /// The member's `--memory`.
+    /// The memory limit (`--memory`) of the member's node, in bytes.
     pub memory: u64,
 }
 
@@ -91,7 +92,7 @@ pub struct MemoryOffer {
 pub enum ReservationStatus {
     /// The reservation covers the needed size.
     Enough,
-    /// Other groups are releasing memory, and another offer will follow.
+    /// Other groups on the node are releasing memory, and another `MemoryOffer` will follow.
     Pending,
     /// The node does not have the needed memory.
     Exhausted,
@@ -150,7 +151,15 @@ impl<'a> MemoryMessage<'a> {
         let (size, least, needed) = (table.size(), table.least(), table.needed());
         let no_eviction = table.spared() != 0;
         let request = |fence| {
-            Self::Ask(Reserve { number, size, least, needed, desired: bytes, fence, no_eviction })
+            Self::Ask(ReserveRequest {
+                number,
+                size,
+                least,
+                needed,
+                desired: bytes,
+                fence,
+                no_eviction,
+            })
         };
         let offer =
             |verdict| Self::Offer(MemoryOffer { number, bytes, verdict, memory: table.memory() });

@@ -162,8 +162,8 @@ fn entries_that_do_not_add_up_are_refused() {
             lengths.iter().map(|&length| schema::EntryHead::new(1, 5, length, 0).0).collect();
         let fields = [
             Field::bytes(&[]),
-            Field::structs(&appends),
-            Field::structs(&entries),
+            Field::from_structs(&appends),
+            Field::from_structs(&entries),
             Field::bytes(payloads),
         ];
         let frame = encode_aligned(|out| append_flat_frame(FrameKind::PeerBatch, &fields, out));

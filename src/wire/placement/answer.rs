@@ -8,7 +8,7 @@ use crate::WireError;
 use crate::error::verified_root;
 use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
 
-/// The epoch that a command began, or why it changed nothing.
+/// The shard master's response: the shard map epoch that a command began, or why it changed nothing.
 pub type Answer = Result<u64, Refusal>;
 
 /// Encodes a response of the shard master.
@@ -22,7 +22,7 @@ pub fn encode_answer(answer: &Answer) -> Vec<u8> {
     finish_body(body, root)
 }
 
-/// Reads an answer.
+/// Decodes the shard master's response to a command.
 ///
 /// # Errors
 /// If the bytes break the schema or a limit, or refuse for a reason that is not known here.

@@ -18,7 +18,7 @@ pub(super) fn build_catalogue(
         return None;
     }
     let schedule = catalogue.schedule.as_ref().map(|it| build_schedule(it, body));
-    let backups: Vec<_> = catalogue.backups.iter().map(|it| build_entry(it, body)).collect();
+    let backups: Vec<_> = catalogue.backups.iter().map(|it| build_backup_entry(it, body)).collect();
     let backups = Some(body.create_vector(&backups));
     let args = schema::CatalogueArgs { schedule, backups, began_ms: catalogue.began_ms };
     Some(schema::Catalogue::create(body, &args))
@@ -32,11 +32,11 @@ pub(super) fn parse_catalogue(
     Ok(Catalogue {
         schedule: stored.and_then(|it| it.schedule()).map(parse_schedule),
         began_ms: stored.and_then(|it| it.began_ms()),
-        backups: backups.into_iter().flatten().map(parse_entry).collect(),
+        backups: backups.into_iter().flatten().map(parse_backup_entry).collect(),
     })
 }
 
-pub(super) fn build_change(
+pub(super) fn build_catalogue_change(
     change: &CatalogueChange,
     body: &mut Body,
 ) -> WIPOffset<schema::ChangeCatalogue<'static>> {
@@ -45,15 +45,15 @@ pub(super) fn build_change(
         CatalogueChange::Schedule(it) => {
             args.schedule = it.as_ref().map(|it| build_schedule(it, body));
         }
-        CatalogueChange::Note(entry) => args.note = Some(build_entry(entry, body)),
+        CatalogueChange::Note(entry) => args.note = Some(build_backup_entry(entry, body)),
         CatalogueChange::Forget(location) => args.forget = Some(body.create_string(location)),
     }
     schema::ChangeCatalogue::create(body, &args)
 }
 
-pub(super) fn parse_change(change: &schema::ChangeCatalogue<'_>) -> CatalogueChange {
+pub(super) fn parse_catalogue_change(change: &schema::ChangeCatalogue<'_>) -> CatalogueChange {
     match (change.note(), change.forget()) {
-        (Some(entry), _) => CatalogueChange::Note(parse_entry(entry)),
+        (Some(entry), _) => CatalogueChange::Note(parse_backup_entry(entry)),
         (None, Some(location)) => CatalogueChange::Forget(location.to_owned()),
         (None, None) => CatalogueChange::Schedule(change.schedule().map(parse_schedule)),
     }
@@ -70,14 +70,14 @@ fn parse_schedule(it: schema::Schedule<'_>) -> Schedule {
     Schedule { to: it.to().to_owned(), every_s, keep, keep_s, since_ms }
 }
 
-fn build_entry(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {
+fn build_backup_entry(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {
     let BackupEntry { cut_ms, bytes, follows, begun_ms, noted_ms, .. } = *entry;
     let (location, node) = (Some(body.create_string(&entry.location)), entry.node.map(|it| it.0));
     let args = schema::BackupArgs { location, node, cut_ms, bytes, follows, begun_ms, noted_ms };
     schema::Backup::create(body, &args)
 }
 
-fn parse_entry(it: schema::Backup<'_>) -> BackupEntry {
+fn parse_backup_entry(it: schema::Backup<'_>) -> BackupEntry {
     BackupEntry {
         location: it.location().to_owned(),
         node: it.node().map(NodeId),

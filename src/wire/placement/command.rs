@@ -72,11 +72,11 @@ fn build_order(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<
         Command::AddNode(node) => build_add_node(node, None, body),
         Command::AddNodeIn(node, zone) => build_add_node(node, Some(zone), body),
         Command::SetPolicy(it) => {
-            (Order::SetPolicy, policy::build_change(it, body).as_union_value())
+            (Order::SetPolicy, policy::build_policy_change(it, body).as_union_value())
         }
         Command::Take(step) => (Order::Step, policy::build_step(step, body).as_union_value()),
         Command::Catalogue(it) => {
-            (Order::ChangeCatalogue, catalogue::build_change(it, body).as_union_value())
+            (Order::ChangeCatalogue, catalogue::build_catalogue_change(it, body).as_union_value())
         }
         &Command::Drain(NodeId(node)) => {
             let order = schema::Drain::create(body, &schema::DrainArgs { node });
@@ -143,13 +143,13 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
                 (node, Some(zone)) => Command::AddNodeIn(node, zone.to_owned()),
             }
         }
-        schema::Order::SetPolicy => Command::SetPolicy(policy::parse_change(
+        schema::Order::SetPolicy => Command::SetPolicy(policy::parse_policy_change(
             &command.order_as_set_policy().expect(VERIFIER_INVARIANT),
         )?),
-        schema::Order::Step => {
-            Command::Take(policy::parse_step(&command.order_as_step().expect(VERIFIER_INVARIANT))?)
-        }
-        schema::Order::ChangeCatalogue => Command::Catalogue(catalogue::parse_change(
+        schema::Order::Step => Command::Take(policy::parse_placement_step(
+            &command.order_as_step().expect(VERIFIER_INVARIANT),
+        )?),
+        schema::Order::ChangeCatalogue => Command::Catalogue(catalogue::parse_catalogue_change(
             &command.order_as_change_catalogue().expect(VERIFIER_INVARIANT),
         )),
         schema::Order::Drain => {

@@ -3,7 +3,7 @@
 use flatbuffers::WIPOffset;
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{GroupId, NodeId};
-use sunstar_placement::{Action, Overrides, Policy, PolicyChange, Step};
+use sunstar_placement::{Action, Policy, PolicyChange, PolicyOverrides, Step};
 
 use super::{
     Body, SLOTS_MAX, TableVector, TablesOffset, build_group_ids, build_identities, build_node_ids,
@@ -21,7 +21,7 @@ pub(super) fn build_policy(
     if *policy == Policy::default() {
         return None;
     }
-    let choices = Overrides {
+    let choices = PolicyOverrides {
         replicas: Some(policy.replicas),
         replace_after_s: Some(policy.replace_after_s),
         balances: Some(policy.balances),
@@ -29,8 +29,8 @@ pub(super) fn build_policy(
         leader_zone: Some(policy.leader_zone.clone()),
     };
     let args = schema::PolicyArgs {
-        choices: Some(build_choices(&choices, body)),
-        flags: Some(build_choices(&policy.flags, body)),
+        choices: Some(build_overrides(&choices, body)),
+        flags: Some(build_overrides(&policy.flags, body)),
         zones: Some(build_zones(policy.zones.iter(), body)),
         away: Some(build_node_ids(&Vec::from_iter(policy.away.clone()), body)),
         lost: Some(build_node_ids(&Vec::from_iter(policy.lost.clone()), body)),
@@ -43,7 +43,7 @@ pub(super) fn build_policy(
 pub(super) fn parse_policy(stored: Option<schema::Policy<'_>>) -> Result<Policy, WireError> {
     let Some(stored) = stored else { return Ok(Policy::default()) };
     let mut policy = Policy {
-        flags: parse_choices(stored.flags()),
+        flags: parse_overrides(stored.flags()),
         zones: parse_zones(stored.zones())?.into_iter().collect(),
         away: node_ids_of(stored.away())?.into_iter().collect(),
         lost: node_ids_of(stored.lost())?.into_iter().collect(),
@@ -51,11 +51,11 @@ pub(super) fn parse_policy(stored: Option<schema::Policy<'_>>) -> Result<Policy,
         handled: parse_group_ids(stored.handled())?.into_iter().collect(),
         ..Policy::default()
     };
-    policy.apply_settings(&parse_choices(stored.choices()));
+    policy.apply_settings(&parse_overrides(stored.choices()));
     Ok(policy)
 }
 
-pub(super) fn build_change(
+pub(super) fn build_policy_change(
     change: &PolicyChange,
     body: &mut Body,
 ) -> WIPOffset<schema::SetPolicy<'static>> {
@@ -63,7 +63,7 @@ pub(super) fn build_change(
         items.iter().filter(|it| it.1 == mark).map(|it| it.0).collect()
     }
     let args = schema::SetPolicyArgs {
-        choices: Some(build_choices(&change.settings, body)),
+        choices: Some(build_overrides(&change.settings, body)),
         are_flags: change.is_from_flags,
         zones: Some(build_zones(change.zones.iter().map(|(node, zone)| (node, zone)), body)),
         away: Some(build_node_ids(&with_flag(&change.maintenance, true), body)),
@@ -74,13 +74,15 @@ pub(super) fn build_change(
     schema::SetPolicy::create(body, &args)
 }
 
-pub(super) fn parse_change(change: &schema::SetPolicy<'_>) -> Result<PolicyChange, WireError> {
+pub(super) fn parse_policy_change(
+    change: &schema::SetPolicy<'_>,
+) -> Result<PolicyChange, WireError> {
     fn merge_flags<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
         let set = set.into_iter().map(|it| (it, true));
         set.chain(cleared.into_iter().map(|it| (it, false))).collect()
     }
     Ok(PolicyChange {
-        settings: parse_choices(change.choices()),
+        settings: parse_overrides(change.choices()),
         is_from_flags: change.are_flags(),
         zones: parse_zones(change.zones())?,
         maintenance: merge_flags(node_ids_of(change.away())?, node_ids_of(change.back())?),
@@ -88,15 +90,18 @@ pub(super) fn parse_change(change: &schema::SetPolicy<'_>) -> Result<PolicyChang
     })
 }
 
-fn build_choices(choices: &Overrides, body: &mut Body) -> WIPOffset<schema::Choices<'static>> {
-    let Overrides { replicas, replace_after_s, balances, is_paused, .. } = *choices;
+fn build_overrides(
+    choices: &PolicyOverrides,
+    body: &mut Body,
+) -> WIPOffset<schema::Choices<'static>> {
+    let PolicyOverrides { replicas, replace_after_s, balances, is_paused, .. } = *choices;
     let leader_zone = choices.leader_zone.as_deref().map(|zone| body.create_string(zone));
     let args = schema::ChoicesArgs { replicas, replace_after_s, balances, is_paused, leader_zone };
     schema::Choices::create(body, &args)
 }
 
-fn parse_choices(choices: Option<schema::Choices<'_>>) -> Overrides {
-    choices.map_or_else(Overrides::default, |it| Overrides {
+fn parse_overrides(choices: Option<schema::Choices<'_>>) -> PolicyOverrides {
+    choices.map_or_else(PolicyOverrides::default, |it| PolicyOverrides {
         replicas: it.replicas(),
         replace_after_s: it.replace_after_s(),
         balances: it.balances(),
@@ -159,7 +164,7 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
     schema::Step::create(body, &args)
 }
 
-pub(super) fn parse_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
+pub(super) fn parse_placement_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
     let (group, node, nodes) =
         (GroupId(step.group()), NodeId(step.node()), node_ids_of(step.nodes())?);
     check_count("groups", step.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;

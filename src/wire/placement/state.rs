@@ -51,7 +51,7 @@ pub(super) fn encode_master_parts<'a>(
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(build_map(map, &mut body));
-    let history: Vec<_> = history.map(|change| build_change(change, &mut body)).collect();
+    let history: Vec<_> = history.map(|change| build_map_change(change, &mut body)).collect();
     let history = Some(body.create_vector(&history));
     let users_version = users.version;
     let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
@@ -78,7 +78,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
     check_count("epochs", master.history().len(), EPOCHS_MAX)?;
     Ok(MasterParts {
         map: parse_map(&master.map())?,
-        history: master.history().iter().map(parse_change).collect::<Result<_, _>>()?,
+        history: master.history().iter().map(parse_map_change).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
         recovery: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
         policy: parse_policy(master.policy())?,
@@ -99,17 +99,17 @@ fn build_unless_empty<T, B: Push>(
     (!list.is_empty()).then(|| build(list, body))
 }
 
-fn build_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'static>> {
+fn build_map_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'static>> {
     // The order in which vectors are built decides the bytes, which replicas compare.
     let reason = reason_args(&change.reason, body);
     let args = ChangeArgs {
         epoch: change.epoch,
         at: change.at.0,
-        slots: build_unless_empty(&change.ranges, body, build_ranges),
-        new_nodes: build_unless_empty(&change.nodes.new, body, build_node_ids),
-        old_nodes: build_unless_empty(&change.nodes.old_items, body, build_nodes),
-        new_groups: build_unless_empty(&change.groups.new, body, build_group_ids),
-        old_groups: build_unless_empty(&change.groups.old_items, body, build_groups),
+        slots: build_unless_empty(&change.moved_ranges, body, build_ranges),
+        new_nodes: build_unless_empty(&change.node_diff.new, body, build_node_ids),
+        old_nodes: build_unless_empty(&change.node_diff.old_items, body, build_nodes),
+        new_groups: build_unless_empty(&change.group_diff.new, body, build_group_ids),
+        old_groups: build_unless_empty(&change.group_diff.old_items, body, build_groups),
         meta: change.old_meta_group.as_ref().map(|meta| build_group(meta, body)),
         draining: build_unless_empty(&change.drain_diff, body, build_node_ids),
         leaving: build_unless_empty(&change.toggled_leaving, body, build_group_ids),
@@ -120,18 +120,18 @@ fn build_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'s
     schema::Change::create(body, &args)
 }
 
-fn parse_change(change: schema::Change<'_>) -> Result<Change, WireError> {
+fn parse_map_change(change: schema::Change<'_>) -> Result<Change, WireError> {
     Ok(Change {
         epoch: change.epoch(),
         at: WallTime(change.at()),
-        reason: parse_reason(&change)?,
+        reason: parse_change_reason(&change)?,
         author: change.author().map(str::to_owned),
-        ranges: parse_ranges(change.slots())?,
-        nodes: ListDiff {
+        moved_ranges: parse_ranges(change.slots())?,
+        node_diff: ListDiff {
             new: node_ids_of(change.new_nodes())?,
             old_items: parse_nodes(change.old_nodes())?,
         },
-        groups: ListDiff {
+        group_diff: ListDiff {
             new: parse_group_ids(change.new_groups())?,
             old_items: parse_groups(change.old_groups())?,
         },
@@ -182,7 +182,7 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
     }
 }
 
-fn parse_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
+fn parse_change_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
     let (group, node) = (GroupId(change.group()), NodeId(change.node()));
     let (count, left) = (change.count(), parse_group_ids(change.left())?);
     Ok(match change.reason() {

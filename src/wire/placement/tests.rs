@@ -6,8 +6,8 @@ use sunstar_placement::ListDiff;
 use super::state::{decode_master_parts, encode_master_parts};
 use super::*;
 use sunstar_placement::{
-    Action, BackupEntry, Catalogue, CatalogueChange, Overrides, Policy, PolicyChange, Schedule,
-    Step,
+    Action, BackupEntry, Catalogue, CatalogueChange, Policy, PolicyChange, PolicyOverrides,
+    Schedule, Step,
 };
 
 fn sample_node(id: u64) -> Node {
@@ -31,7 +31,7 @@ fn sample_map() -> Map {
         nodes: vec![sample_node(1), sample_node(2)],
         meta: sample_group(0),
         groups: vec![sample_group(1), sample_group(4)],
-        ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
+        slot_ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
         draining: vec![NodeId(2)],
         leaving: vec![GroupId(4)],
         layout: Layout::Manual,
@@ -49,9 +49,12 @@ fn sample_change() -> Change {
         epoch: 7,
         at: WallTime(1 << 50),
         reason: Reason::Leave { groups: vec![GroupId(4)] },
-        ranges: sample_map().ranges,
-        nodes: ListDiff { new: vec![NodeId(2)], old_items: vec![sample_node(1), sample_node(3)] },
-        groups: ListDiff {
+        moved_ranges: sample_map().slot_ranges,
+        node_diff: ListDiff {
+            new: vec![NodeId(2)],
+            old_items: vec![sample_node(1), sample_node(3)],
+        },
+        group_diff: ListDiff {
             new: vec![GroupId(4)],
             old_items: vec![sample_group(1), sample_group(2)],
         },
@@ -68,9 +71,9 @@ fn empty_change() -> Change {
         at: WallTime(0),
         author: None,
         reason: Reason::Drain(NodeId(0)),
-        ranges: vec![],
-        nodes: ListDiff { new: vec![], old_items: vec![] },
-        groups: ListDiff { new: vec![], old_items: vec![] },
+        moved_ranges: vec![],
+        node_diff: ListDiff { new: vec![], old_items: vec![] },
+        group_diff: ListDiff { new: vec![], old_items: vec![] },
         old_meta_group: None,
         drain_diff: vec![],
         toggled_leaving: vec![],
@@ -88,7 +91,7 @@ fn sample_master() -> Master {
             replicas: 5,
             is_paused: true,
             leader_zone: "b".to_owned(),
-            flags: Overrides { replace_after_s: Some(0), ..Overrides::default() },
+            flags: PolicyOverrides { replace_after_s: Some(0), ..PolicyOverrides::default() },
             zones: [(NodeId(2), "b".to_owned())].into(),
             away: [NodeId(1)].into(),
             lost: [NodeId(3)].into(),
@@ -117,7 +120,7 @@ fn sample_backup() -> BackupEntry {
 fn automatic_placement_commands_round_trip() {
     let (g1, n1, nodes) = (GroupId(1), NodeId(1), vec![NodeId(1), NodeId(2)]);
     let change = PolicyChange {
-        settings: Overrides::for_new_cluster(false),
+        settings: PolicyOverrides::for_new_cluster(false),
         is_from_flags: true,
         zones: vec![(n1, String::new())],
         maintenance: vec![(n1, true), (NodeId(2), false)],
@@ -262,7 +265,8 @@ fn a_truncated_state_does_not_decode_as_the_original() {
 /// The largest possible state must pass the verifier's limits.
 #[test]
 fn many_epochs_are_read() {
-    let change = Change { ranges: vec![sample_map().ranges[0]; 8_192], ..sample_change() };
+    let change =
+        Change { moved_ranges: vec![sample_map().slot_ranges[0]; 8_192], ..sample_change() };
     let scattered = Master { history: vec![change; 32], ..sample_master() };
     assert_eq!(decode_master_parts(&master_bytes(&scattered)), Ok(scattered));
     let many = Master { history: vec![empty_change(); 4_095], ..sample_master() };

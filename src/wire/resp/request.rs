@@ -108,7 +108,7 @@ impl RequestParser {
 
     /// Returns the bytes consumed so far, and a streaming parser for the rest of a command that is incomplete or failed
     /// with [`ProtocolError::InvalidLength`]. Returns `None` if the command's end cannot be found.
-    pub fn stream_rest(&self) -> Option<(usize, StreamingParser)> {
+    pub fn switch_to_streaming(&self) -> Option<(usize, StreamingParser)> {
         let missing = self.remaining_arguments.filter(|_| !self.is_complete && !self.is_inline)?;
         let stream = match self.argument_length {
             Some(length) => StreamingParser::new(missing - 1, length + 2),

@@ -41,7 +41,7 @@ fn under_load(site: &Site, change: impl FnOnce()) {
         }
         change();
         for report in loads.map(|(load, _)| load).map(|load| load.join().unwrap().unwrap()) {
-            assert!(report.is_clean() && report.ops > 0, "{report}");
+            assert!(report.all_succeeded() && report.ops > 0, "{report}");
         }
     });
 }

@@ -8,7 +8,7 @@ use sunstar::base::{
 use sunstar::kv::SlotContent;
 use sunstar::raft::Lease;
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
-use sunstar::wire::backup::{BackupStep, PinInfo};
+use sunstar::wire::backup::{BackupStep, PinnedSnapshotInfo};
 use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
@@ -233,8 +233,10 @@ impl World {
 
     fn forge(&mut self, (replica, question): &(Replica, Request), response: &mut Response) {
         if let Request::Backup(_, BackupStep::PinSnapshot { .. }) = question {
-            self.pinned
-                .insert(*replica, PinInfo::parse(&response.value).expect("well formed").index);
+            self.pinned.insert(
+                *replica,
+                PinnedSnapshotInfo::parse(&response.value).expect("well formed").index,
+            );
         }
         response.index = self.pinned.get(replica).copied().unwrap_or_default();
     }

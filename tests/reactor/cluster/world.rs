@@ -150,7 +150,7 @@ impl Cluster {
             self.trace = crc32c_append(self.trace, &reply.bytes);
             self.replies.entry(reply.connection).or_default().extend_from_slice(&reply.bytes);
         }
-        assert!(effects.closes.is_empty(), "{:?}", effects.closes);
+        assert!(effects.connections_to_close.is_empty(), "{:?}", effects.connections_to_close);
         assert!(effects.core_sends.is_empty() || self.loading.contains(&id), "one core only");
         self.pass_to_gateway(id, effects.pubsub);
     }

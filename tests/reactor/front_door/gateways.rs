@@ -2,7 +2,7 @@
 
 use sunstar::base::resp::Reader;
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
-use sunstar::resp::{Gateway, Settings, View};
+use sunstar::resp::{Gateway, Settings, TopologyView};
 
 use super::{Door, FIRST, ROUNDS, on_one_line, view};
 use crate::cluster::Cluster;
@@ -30,10 +30,10 @@ impl Door {
             wall_offset: self.cluster.wall_offset(node),
             ..self.settings.clone()
         };
-        let mut gateway = Gateway::new(settings, View { node, ..view(&self.cluster) });
-        gateway.set_version(ClusterVersion::NEWEST);
-        gateway.enable_barriers();
-        gateway.commit_cross_group();
+        let mut gateway = Gateway::new(settings, TopologyView { node, ..view(&self.cluster) });
+        gateway.set_cluster_version(ClusterVersion::NEWEST);
+        gateway.enable_tracking_barriers();
+        gateway.enable_cross_group_txns();
         self.cluster.gateways.insert(node, Vec::new());
         self.keepers.remove(&node);
         if node == FIRST {

@@ -14,7 +14,7 @@ const ENDED: usize = 2;
 
 fn door_before(cluster: Cluster) -> Door {
     let mut door = Door::before(cluster, true, ClusterVersion::NEWEST);
-    door.gateway.commit_cross_group();
+    door.gateway.enable_cross_group_txns();
     door
 }
 

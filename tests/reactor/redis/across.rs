@@ -177,10 +177,10 @@ fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
 #[test]
 fn nothing_is_split_whatever_version_a_gateway_believes_in() {
     let (mut door, client) = Door::atomic(1).with_client();
-    door.gateway.set_version(ClusterVersion::FIRST);
+    door.gateway.set_cluster_version(ClusterVersion::FIRST);
     assert_eq!(door.say(client, "MSETNX a 1 b 2"), ":1");
     let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
-    door.gateway.commit_cross_group();
+    door.gateway.enable_cross_group_txns();
     let client = door.connect(1);
     let reply = door.say_within(client, "MSET a 1 b 2", 5_500);
     assert!(reply.starts_with("-TRYAGAIN atomic work across groups needs cluster version 4"));

@@ -29,9 +29,9 @@ fn a_cached_collection_takes_one_read_for_all_its_commands() {
     door.frames.clear();
     assert_eq!(door.call(client, &eval(TURN, "a b")), "$4 9961");
     assert_eq!(door.count_sent(b"\0ASK"), 3, "one for each key, and one to compare the list");
-    assert!(door.gateway.sync_budget(0) > 50_000);
+    assert!(door.gateway.sync_memory_usage(0) > 50_000);
     door.pass(3_000);
-    assert_eq!(door.gateway.sync_budget(0), 0);
+    assert_eq!(door.gateway.sync_memory_usage(0), 0);
 }
 
 #[test]

@@ -243,7 +243,7 @@ fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
 fn pipelines_and_surveys_work_before_the_groups_know_locks() {
     for version in [ClusterVersion::FIRST, ClusterVersion::THIRD] {
         let mut door = Door::of_version(1, true, version);
-        door.gateway.commit_cross_group();
+        door.gateway.enable_cross_group_txns();
         let client = pipelining(&mut door, 1);
         assert_eq!(door.say(client, WRITES), "+OK +OK +OK +OK +OK");
         assert_eq!(door.say(client, "GET a\r\nGET b\r\nGET x\r\nDBSIZE"), "$1 1 $4 late $-1 :5");

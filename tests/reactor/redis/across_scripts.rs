@@ -61,11 +61,11 @@ fn a_waiting_script_runs_whole_although_its_gateway_falls_back_to_version_1() {
     let (mut door, clients) = three_groups().with_clients_at([1, 1]);
     let script = eval("redis.call('incr', 'a') return redis.call('rpush', 'b', 1)", "a b");
     for delay in 0..8 {
-        door.gateway.set_version(ClusterVersion::NEWEST);
+        door.gateway.set_cluster_version(ClusterVersion::NEWEST);
         door.say(clients[0], "DEL a b");
         door.ask_and_pass(clients[0], &script, delay);
         door.ask(clients[1], &script);
-        door.gateway.set_version(ClusterVersion::FIRST);
+        door.gateway.set_cluster_version(ClusterVersion::FIRST);
         assert_eq!(clients.map(|client| door.await_replies(client, 1)), [":1", ":2"], "{delay}");
     }
 }

@@ -119,7 +119,7 @@ fn keyspace_events_that_were_set_before_an_upgrade_are_stored_after_it() {
     assert_eq!(door.say(client, "CONFIG SET notify-keyspace-events Ex"), "+OK");
     door.cluster.hold_version(ClusterVersion::NEWEST);
     door.pass(2_000);
-    door.gateway.set_version(door.cluster.reactor(NodeId(1)).cluster_version());
+    door.gateway.set_cluster_version(door.cluster.reactor(NodeId(1)).cluster_version());
     door.pass(200);
     door.restart(true);
     door.cluster.restart_all();

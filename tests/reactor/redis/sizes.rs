@@ -32,7 +32,7 @@ impl Door {
         let heard = String::from_utf8(self.exchange(client, commands.concat().as_bytes()));
         let heard = heard.expect("text");
         assert!(heard == replies.concat(), "{} bytes: {heard:.200}", heard.len());
-        assert_eq!(self.gateway.sync_budget(0), 0);
+        assert_eq!(self.gateway.sync_memory_usage(0), 0);
     }
 }
 
@@ -179,12 +179,12 @@ fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
     let (mut door, client) = Door::new(1, true).with_client();
     let value = text(1, 5 * MIB);
     door.check(client, &[&array(["SET", "k", &value])], &["+OK\r\n"]);
-    door.gateway.sync_budget(BUDGET - 4 * MIB);
+    door.gateway.sync_memory_usage(BUDGET - 4 * MIB);
     assert_eq!(door.say_briefly(client, "GET k"), "");
-    door.gateway.sync_budget(BUDGET - 6 * MIB);
+    door.gateway.sync_memory_usage(BUDGET - 6 * MIB);
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes());
     door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
-    door.gateway.sync_budget(BUDGET - 4 * MIB);
+    door.gateway.sync_memory_usage(BUDGET - 4 * MIB);
     door.ask_and_pass(client, "GET k", 5_500);
     let heard = door.heard(client);
     assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");

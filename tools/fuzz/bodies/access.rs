@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar::acl::{Acl, Digest, Edit, LoginPolicy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
-use sunstar::resp::{Gateway, Output, Settings, View, acl_lookup};
+use sunstar::resp::{Gateway, Output, Settings, TopologyView, acl_lookup};
 use sunstar::wire::resp::{Reader, Token};
 
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
@@ -57,7 +57,7 @@ fn gateway(initial_password: Option<Digest>) -> Gateway {
     let map = Rc::new(ShardMap::initial(vec![super::maps::node(1)], 1).expect("valid"));
     let mut gateway = Gateway::new(
         settings,
-        View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
+        TopologyView { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
     );
     let policy = LoginPolicy { initial_password, ..LoginPolicy::default() };
     gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));

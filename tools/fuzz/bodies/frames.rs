@@ -2,12 +2,12 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
-use sunstar::wire::allowance::{GrowthLimitView, OnFull, encode_allowance};
+use sunstar::wire::allowance::{GrowthLimitView, OnMemoryFull, encode_allowance};
 use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
     Status, encode_close_session, encode_map_request, encode_open_session, parse_reply,
-    parse_request, peek_route,
+    parse_request, peek_id_and_group,
 };
 use sunstar::wire::frame::{Frame, FrameKind, FrameScan, HEADER_LEN, append_frame, scan_frame};
 use sunstar::wire::handshake::{ClientHello, ClientHelloReply, PeerHello, PeerHelloReply, Ping};
@@ -23,7 +23,7 @@ pub(super) fn client(input: &[u8]) {
                 Request::Write(batch) => {
                     assert_eq!(batch.operations().count(), batch.len());
                     assert!(batch.operations().all(|operation| !operation.key.is_empty()));
-                    assert!(peek_route(frame).is_ok(), "what can be executed can be routed");
+                    assert!(peek_id_and_group(frame).is_ok(), "what can be executed can be routed");
                 }
                 Request::Read(batch) => assert_eq!(batch.operations().count(), batch.len()),
                 _ => {}
@@ -32,7 +32,7 @@ pub(super) fn client(input: &[u8]) {
         if let Ok(reply) = parse_reply(frame) {
             assert_eq!(reply.answers().count(), reply.len());
         }
-        let _ = peek_route(frame);
+        let _ = peek_id_and_group(frame);
         let _ = parse_map_reply(frame);
         let _ = ClientHello::parse(frame);
         let _ = ClientHello::credentials(frame);
@@ -75,7 +75,7 @@ pub(super) fn control(input: &[u8]) {
             as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
         }
         let _ = GrowthLimitView::parse(frame).map(|allowance| allowance.node_memory(NodeId(1)));
-        let _ = (Order::raised_version(frame.bytes), Order::date_offset(frame.bytes));
+        let _ = (Order::raised_version(frame.bytes), Order::wall_time_offset(frame.bytes));
     });
 }
 
@@ -127,7 +127,7 @@ pub(super) fn client_seeds() -> Vec<Vec<u8>> {
     };
     let (group, session) = (GroupId(1), SessionId(65_536));
     add(&mut |out| ClientHello::default().encode(out));
-    add(&mut |out| ClientHello::default().encode_with(Some((b"app", b"secret")), out));
+    add(&mut |out| ClientHello::default().encode_with_credentials(Some((b"app", b"secret")), out));
     add(&mut |out| ClientHelloReply::default().encode(out));
     add(&mut |out| encode_open_session(1, group, out));
     add(&mut |out| encode_close_session(2, group, session, out));
@@ -191,7 +191,13 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     add(&|out| {
-        encode_allowance(1 << 20, OnFull::Reject, None, [(NodeId(1), 1 << 30)].into_iter(), out);
+        encode_allowance(
+            1 << 20,
+            OnMemoryFull::Reject,
+            None,
+            [(NodeId(1), 1 << 30)].into_iter(),
+            out,
+        );
     });
     let step = BackupStep::Fetch(FetchRequest {
         index: transfer,

@@ -7,7 +7,7 @@ use sunstar::base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 use sunstar::wal::testing::{Disk, test_config};
 use sunstar::wal::{
     BLOCK, EntryRecord, HardStateRecord, Log, LogView, Recovery, SegmentId, SegmentView,
-    SnapshotMark,
+    SnapshotPosition,
 };
 
 use super::cursor::Cursor;
@@ -62,7 +62,7 @@ fn written(mut log: Log) -> Disk {
             log.stage_hard_state(group, HardStateRecord { term: Term(u64::from(turn)), vote });
         }
         if turn == 9 {
-            log.stage_reset(GroupId(3), SnapshotMark { index: Index(40), term: Term(1) });
+            log.stage_reset(GroupId(3), SnapshotPosition { index: Index(40), term: Term(1) });
         }
         let record = EntryRecord {
             index: Index(u64::from(turn.div_ceil(2))),

@@ -33,10 +33,10 @@ fn pieces() -> Vec<Vec<u8>> {
         }
     };
     put(&mut source, 0..20, 1, b"a value");
-    let open = source.export(slot()).expect("it is served");
+    let open = source.export_slot(slot()).expect("it is served");
     put(&mut source, 10..25, 30, b"another");
     source.freeze_slot(slot()).expect("it is served");
-    let last = source.export(slot()).expect("it is frozen");
+    let last = source.export_slot(slot()).expect("it is frozen");
     let mut rounds = open.all_chunks(Index(1));
     let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)).collect();
     let mut rounds = last.changes_since(&open, Index(1), pieces.len() as u64);
@@ -77,7 +77,7 @@ pub(super) fn take(input: &[u8]) {
     if machine.serve_slot(slot(), arrival.id).is_ok() {
         assert_eq!(machine.slot_state(slot()), SlotState::Served);
         assert!(arrival.round_done && arrival.is_final, "{arrival:?}");
-        let content = machine.export(slot()).expect("it is served").content_hash();
+        let content = machine.export_slot(slot()).expect("it is served").content_hash();
         assert_eq!(content, arrival.hash, "not what the source had");
     }
 }

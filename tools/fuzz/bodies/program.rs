@@ -44,7 +44,7 @@ pub(super) fn flag(input: &[u8]) {
     }
     let _ = parse_duration(&text);
     // A complaint goes to logs, so it must not repeat a password.
-    if let Err(complaint) = parsers::redis_url(&text) {
+    if let Err(complaint) = parsers::parse_redis_url(&text) {
         assert!(!complaint.contains("secret"), "{complaint}");
     }
 }
@@ -101,12 +101,12 @@ pub(super) fn control_group_seeds() -> Vec<Vec<u8>> {
 /// What a Redis says, and its append-only log.
 pub(super) fn redis(input: &[u8]) {
     const ARGUMENTS: usize = 5;
-    for (_, offset, keys) in parsers::redis_replies(input, ARGUMENTS) {
+    for (_, offset, keys) in parsers::parse_redis_replies(input, ARGUMENTS) {
         assert!(offset <= input.len() as u64);
         assert!(keys.iter().all(|key| (1..ARGUMENTS).contains(key)), "{keys:?}");
     }
     let text = String::from_utf8_lossy(input);
-    if let Some(shards) = parsers::cluster_nodes(&text) {
+    if let Some(shards) = parsers::parse_cluster_nodes(&text) {
         let mut all = SlotSet::new();
         for slot in shards.iter().flat_map(SlotSet::iter) {
             all.insert(slot);
@@ -118,7 +118,7 @@ pub(super) fn redis(input: &[u8]) {
         let (again, end) = parsers::log_commands(kept).expect("it was read before");
         assert!(end == whole && commands.starts_with(&again));
     }
-    assert!(parsers::manifest_parts(&text).len() <= text.lines().count());
+    assert!(parsers::parse_manifest_entries(&text).len() <= text.lines().count());
     assert!(cluster_slots(input).iter().flatten().all(|run| run.0.max(run.1) < SLOT_COUNT));
     assert!(parse_moved(input).is_none_or(|(_, address)| address.contains(':')));
 }

@@ -5,8 +5,10 @@ use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
 use sunstar::merge::Cut;
 use sunstar::raft::Configuration;
 use sunstar::wal::MapFile;
-use sunstar::wire::backup::{FetchReply, PinInfo};
-use sunstar::wire::pubsub::{Batch, BatchId, Kind, Notifications, Packet, PubSubReply, Request};
+use sunstar::wire::backup::{FetchReply, PinnedSnapshotInfo};
+use sunstar::wire::pubsub::{
+    Batch, BatchId, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
+};
 
 /// What is accepted is the same when written and read again.
 pub(super) fn read(input: &[u8]) {
@@ -20,8 +22,8 @@ pub(super) fn read(input: &[u8]) {
             assert_eq!(Packet::parse(&packet.encode()).ok(), Some(packet));
         }
         1 => {
-            let Ok(pinned) = PinInfo::parse(bytes) else { return };
-            assert_eq!(PinInfo::parse(&pinned.encode()).ok(), Some(pinned));
+            let Ok(pinned) = PinnedSnapshotInfo::parse(bytes) else { return };
+            assert_eq!(PinnedSnapshotInfo::parse(&pinned.encode()).ok(), Some(pinned));
         }
         2 => {
             let Ok(FetchReply { slots_done, chunks }) = FetchReply::parse(bytes) else { return };
@@ -51,7 +53,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let (id, mut batch) = (BatchId { run_id: 1, number: 2 }, Batch::default());
     batch.push(Request::Publish(Kind::Shard, b"news", b"message"));
     batch.push(Request::ListChannels(Kind::Pattern, b"*"));
-    batch.push(Request::Configure(Notifications::default()));
+    batch.push(Request::Configure(KeyspaceEventsConfig::default()));
     batch.push(Request::MessagesLost(Micros(5)));
     batch.push(Request::Begin(BatchId { run_id: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
     batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
@@ -65,7 +67,11 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     [
         (0, Packet::Batch(id, batch).encode()),
         (0, Packet::Ack(id, vec![answer]).encode()),
-        (1, PinInfo { index: Index(9), served_slots, ..PinInfo::default() }.encode()),
+        (
+            1,
+            PinnedSnapshotInfo { index: Index(9), served_slots, ..PinnedSnapshotInfo::default() }
+                .encode(),
+        ),
         (2, FetchReply { slots_done: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),

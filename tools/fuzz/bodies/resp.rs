@@ -49,7 +49,7 @@ pub(super) fn reply(input: &[u8]) {
     }
     let mut parser = RequestParser::default();
     let _ = parser.step(input, &Limits { argument_max: 2, ..LIMITS });
-    let Some((passed, mut whole)) = parser.stream_rest() else { return };
+    let Some((passed, mut whole)) = parser.switch_to_streaming() else { return };
     let (mut pieces, mut slowly) = (whole.clone(), Ok((0, false)));
     for byte in input[passed..].chunks(1) {
         let Ok((before, false)) = slowly else { break };

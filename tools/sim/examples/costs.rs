@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use clap::Parser;
 use sunstar::base::limits::NODES_MAX;
-use sunstar_simulation::{NodeCosts, Spec, measure_costs};
+use sunstar_simulation::{ClusterSpec, NodeCosts, measure_costs};
 
 /// Counts messages and memory in clusters with ten groups a node.
 #[derive(Parser)]
@@ -27,10 +27,10 @@ fn main() {
     );
     for nodes in arguments.nodes {
         let nodes = u16::try_from(nodes).expect("at most NODES_MAX");
-        let shape = Spec {
+        let shape = ClusterSpec {
             full_mesh_nodes_max: if arguments.full_mesh { usize::MAX } else { 0 },
             segment_bytes: 2 << 20,
-            ..Spec::small(nodes.into(), 10 * u32::from(nodes))
+            ..ClusterSpec::small(nodes.into(), 10 * u32::from(nodes))
         };
         let counted = measure_costs(1, shape, &|| ALLOCATED.load(Relaxed));
         for (name, costs) in ["ordinary", "master"].into_iter().zip(counted) {

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 
 use clap::{Parser, ValueEnum};
-use sunstar_simulation::{LastingFault, Limits};
+use sunstar_simulation::{LastingFault, RunOptions};
 
 /// Runs simulated clusters under faults and checks what they promise.
 ///
@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     /// Within these limits: JSON, as a failure prints them; `{"without":["reconfigure"]}` has no run
     /// change members.
     #[arg(long, value_name = "JSON", value_parser = limits)]
-    pub(crate) limits: Option<Limits>,
+    pub(crate) limits: Option<RunOptions>,
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it:
     /// crashes, partitions, other leaders.
     #[arg(long, value_name = "N")]
@@ -83,9 +83,9 @@ pub(crate) enum Output {
 
 impl Arguments {
     /// What runs leave out, or do instead of what their seeds choose.
-    pub(crate) fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> RunOptions {
         let limits = self.limits.clone().unwrap_or_default();
-        Limits {
+        RunOptions {
             map_changes: self.map_changes.or(limits.map_changes),
             siege: self.siege.or(limits.siege),
             lives: self.lives || limits.lives,
@@ -120,7 +120,7 @@ fn siege(text: &str) -> Result<LastingFault, String> {
 }
 
 /// Reads limits.
-fn limits(text: &str) -> Result<Limits, String> {
+fn limits(text: &str) -> Result<RunOptions, String> {
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 

@@ -5,7 +5,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc;
 
-use sunstar_simulation::{Failure, Limits, Report};
+use sunstar_simulation::{Failure, Report, RunOptions};
 
 use crate::worker::Order;
 
@@ -107,7 +107,7 @@ fn ended() -> Failure {
 pub(crate) fn run_all(
     seeds: std::ops::Range<u64>,
     jobs: usize,
-    limits: &Limits,
+    limits: &RunOptions,
     twice: bool,
     more: &(dyn Fn() -> bool + Sync),
     tell: &mut dyn FnMut(Report),

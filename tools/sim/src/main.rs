@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
-use sunstar_simulation::{self as sim, Limits, Report, RunMonitor, RunUpdate, shrink};
+use sunstar_simulation::{self as sim, Report, RunMonitor, RunOptions, RunUpdate, shrink};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -132,7 +132,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
 }
 
 /// Prints a failure, and the smallest run that fails.
-fn explain(report: &Report, limits: &Limits, small: bool) {
+fn explain(report: &Report, limits: &RunOptions, small: bool) {
     let Some(failure) = &report.failure else { return };
     let Report { seed, shape, .. } = report;
     eprintln!("\nFAILED: seed {seed}, commit {}: {failure}", env!("SUNSTAR_COMMIT"));

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar_simulation::{LastingFault, Limits, Report, has_cross_group_txns};
+use sunstar_simulation::{LastingFault, Report, RunOptions, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -78,8 +78,11 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut fitting =
         (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || has_cross_group_txns(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
-        let limits =
-            Limits { siege: siege(name), lives: IN_LIVES.contains(&name), ..Limits::default() };
+        let limits = RunOptions {
+            siege: siege(name),
+            lives: IN_LIVES.contains(&name),
+            ..RunOptions::default()
+        };
         let order =
             Order { seed: fitting.next().expect("there is no last one"), limits, twice: false };
         if let Report { failure: Some(failure), .. } = worker.run(&order)?

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
-use sunstar_simulation::{self as sim, Failure, Limits, Report, RunMonitor, RunUpdate};
+use sunstar_simulation::{self as sim, Failure, Report, RunMonitor, RunOptions, RunUpdate};
 
 /// What is asked of a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct Order {
     /// Which run.
     pub(crate) seed: u64,
     /// Within which limits.
-    pub(crate) limits: Limits,
+    pub(crate) limits: RunOptions,
     /// Whether it is to be run twice, to see whether it is the same both times.
     pub(crate) twice: bool,
 }

@@ -76,7 +76,7 @@ impl<A: Decode, B: Decode> Decode for (A, B) {
 }
 
 /// Decodes a scan reply: a cursor and a flat array of pairs.
-pub(super) fn decode_pair_page<T: Decode>(reply: Reply) -> Option<(u64, Vec<T>)> {
+pub(super) fn decode_scan_pairs<T: Decode>(reply: Reply) -> Option<(u64, Vec<T>)> {
     let [cursor, Reply::Array(values)] = fixed_array(reply)? else { return None };
     let mut values = values.into_iter();
     let pairs = std::iter::from_fn(|| values.next().zip(values.next())).collect();

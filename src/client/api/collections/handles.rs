@@ -3,7 +3,7 @@
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use super::decode::{Decode, decode_pair_page, decode_pop_reply};
+use super::decode::{Decode, decode_pop_reply, decode_scan_pairs};
 use super::request::{Request, read_request, write_request};
 use crate::api::reply::Reply;
 
@@ -94,7 +94,7 @@ impl<'a> Hash<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
-        scan("HSCAN", self.0, cursor, count).with_decoder(decode_pair_page)
+        scan("HSCAN", self.0, cursor, count).with_decoder(decode_scan_pairs)
     }
 }
 
@@ -319,7 +319,7 @@ impl<'a> SortedSet<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`ZSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Scored>)> {
-        scan("ZSCAN", self.0, cursor, count).with_decoder(decode_pair_page)
+        scan("ZSCAN", self.0, cursor, count).with_decoder(decode_scan_pairs)
     }
 }
 

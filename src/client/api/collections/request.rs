@@ -115,7 +115,7 @@ impl<T> Request<'_, T> {
     }
 
     /// Returns whether the server still stores a blocking command's `answer`. If so, prepares the call that frees it.
-    pub(crate) fn prepare_release(&mut self, answer: &Answer) -> bool {
+    pub(crate) fn prepare_reply_release(&mut self, answer: &Answer) -> bool {
         let kept = self.wait_state.take().filter(|_| answer.number == Applied::SERVED);
         kept.map(|wait| self.call = wait.encode_step("CANCEL")).is_some()
     }

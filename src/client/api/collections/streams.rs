@@ -87,12 +87,12 @@ impl<'a> ConsumerGroup<'a> {
     /// Creates the group, and the stream if necessary; fails if the group exists. Delivery starts after the ID `after`,
     /// or with `None` at the end of the stream (`XGROUP CREATE`).
     pub fn create(self, after: Option<EntryId>) -> Request<'a, ()> {
-        self.xgroup("CREATE").arg(id_or_last(after)).arg("MKSTREAM")
+        self.xgroup("CREATE").arg(id_arg_or_dollar(after)).arg("MKSTREAM")
     }
 
     /// Sets the group's last delivered ID; `None` means the end of the stream (`XGROUP SETID`).
     pub fn seek(self, after: Option<EntryId>) -> Request<'a, ()> {
-        self.xgroup("SETID").arg(id_or_last(after))
+        self.xgroup("SETID").arg(id_arg_or_dollar(after))
     }
 
     /// Removes the group, and returns whether it existed (`XGROUP DESTROY`).
@@ -197,6 +197,6 @@ fn id_bounds(ids: &impl RangeBounds<EntryId>) -> [String; 2] {
     })
 }
 
-fn id_or_last(after: Option<EntryId>) -> String {
+fn id_arg_or_dollar(after: Option<EntryId>) -> String {
     after.map_or_else(|| "$".to_owned(), |id| id.to_string())
 }

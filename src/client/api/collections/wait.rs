@@ -15,7 +15,7 @@ pub(super) struct BlockingWait {
     /// Whether the server has registered the waiter. It may then pop an element at any time, so a failure's outcome is
     /// unknown.
     is_registered: bool,
-    /// An upper bound on the remaining timeout. Requests have no clock, so pauses and timed-out steps are subtracted.
+    /// An upper bound on the time left to block. With no clock here, each pause and request timeout is subtracted.
     timeout: Micros,
     /// The time after which a step fails if the group has no quorum.
     step_timeout: Micros,

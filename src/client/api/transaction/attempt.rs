@@ -55,7 +55,7 @@ impl Attempt {
         error
     }
 
-    /// Returns one `UNWATCH` per slot, to release the watch marks that this attempt set on absent keys.
+    /// Returns one `UNWATCH` per slot, to release the server-side records of the absent keys that this attempt watched.
     pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
         self.watched.iter().filter(|(_, versions)| watches_absent_key(versions)).map(
             |(&slot, versions)| {
@@ -87,7 +87,7 @@ pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), Transac
     if !row.arity_ok(args.len()) {
         return Err(refuse("a command with the wrong number of arguments"));
     }
-    if row.keys.iter().any(|keys| keys.pattern(&args).is_some()) {
+    if row.keys.iter().any(|keys| keys.sort_pattern(&args).is_some()) {
         return Err(refuse("patterns that read unnamed keys"));
     }
     let positions = row.keys.iter().flat_map(|keys| keys.find(args.len(), |at| args[at]));
@@ -95,7 +95,8 @@ pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), Transac
     if keys.is_empty() { Err(refuse("a command without keys")) } else { Ok((row, keys)) }
 }
 
-/// Defines the writes as methods of a transaction with the field `attempt`. The names that they use must be in scope.
+/// Defines `put`, `append` and the other write methods for a transaction type that has an `attempt` field. The caller
+/// must import the names that these methods use.
 macro_rules! writes {
     () => {
         /// Queues setting a value (`SET`).

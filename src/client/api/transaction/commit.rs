@@ -18,7 +18,7 @@ use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 
 use super::attempt::{Attempt, key_version_pairs, watches_absent_key};
-use super::exchange::{Call, CallRound, Exchange, error_from_reply, reply_of};
+use super::exchange::{Call, Exchange, RequestRound, error_from_reply, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::{Doubt, Rejection};
@@ -30,7 +30,7 @@ pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 
 #[derive(Debug)]
 pub(crate) struct Commit {
-    mode: CommitPhase,
+    phase: CommitPhase,
     outbox: ClientHost,
     /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
     unwatch_calls: BTreeMap<Slot, Call>,
@@ -56,7 +56,7 @@ struct TwoPhaseCommit {
 
 #[derive(Debug)]
 struct ClientHost {
-    next_round: CallRound,
+    next_round: RequestRound,
     now: Time,
     lock_timeout: Micros,
     /// The random generator. It ignores `Options::seed`, because clients may share a seed but must not share nonces.
@@ -74,15 +74,16 @@ impl Commit {
     ) -> Self {
         let unwatch_calls = attempt.unwatch_calls().map(|call| (call.slot, call)).collect();
         let random = fastrand::Rng::with_seed(random_u64());
-        let mut outbox = ClientHost { next_round: CallRound::default(), now, lock_timeout, random };
+        let mut outbox =
+            ClientHost { next_round: RequestRound::default(), now, lock_timeout, random };
         let result = attempt.failure.take().map_or(Ok(Vec::new()), Err);
-        let mode = match (&result, writes && !attempt.queued_calls.is_empty()) {
+        let phase = match (&result, writes && !attempt.queued_calls.is_empty()) {
             (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
             // A single read is atomic by itself and needs no validation.
             (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
             _ => CommitPhase::Unwatching,
         };
-        Self { mode, outbox, unwatch_calls, result }
+        Self { phase, outbox, unwatch_calls, result }
     }
 
     pub(crate) fn finish(self) -> TxnResult {
@@ -113,18 +114,18 @@ impl Commit {
 }
 
 impl Exchange for Commit {
-    fn round(&mut self) -> Option<CallRound> {
+    fn round(&mut self) -> Option<RequestRound> {
         let mut round = std::mem::take(&mut self.outbox.next_round);
         if round.calls.is_empty() {
-            self.mode = CommitPhase::Unwatching;
-            round = CallRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
+            self.phase = CommitPhase::Unwatching;
+            round = RequestRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
         }
         Some(round).filter(|round| !round.calls.is_empty())
     }
 
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
         self.outbox.now = now;
-        match &mut self.mode {
+        match &mut self.phase {
             CommitPhase::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
                     self.unwatch_calls.remove(&slot);
@@ -140,12 +141,13 @@ impl Exchange for Commit {
             }
             CommitPhase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
                 phases.pending_probes.remove(&slot);
-                // Aborting on a failed probe is safe: the coordinator's first step is answered, and its second is not
-                // sent yet.
-                if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.has_result)
+                // Aborting on an unreachable group is safe: the coordinator's first step is answered, its second not
+                // yet sent.
+                if let Some(error) =
+                    outcome.err().filter(|it| is_group_unavailable(it) && !phases.has_result)
                 {
-                    (self.mode, self.outbox.next_round) =
-                        (CommitPhase::Unwatching, CallRound::default());
+                    (self.phase, self.outbox.next_round) =
+                        (CommitPhase::Unwatching, RequestRound::default());
                     self.result = Err(error.into());
                 }
             }
@@ -175,7 +177,8 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut ClientHost) -> 
     }
     let start = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
     let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), start, outbox);
-    // Probe availability only for three or more slots. With two, no lock is held while waiting for the second slot.
+    // Check that other slots' groups are up only with three or more slots. With two, no lock is held while waiting for
+    // the second slot.
     let others = if slots.len() > 2 { &slots[1..] } else { &[] };
     let mut pending_probes = BTreeSet::new();
     for key in attempt.last_write_by_key.keys() {
@@ -191,7 +194,7 @@ fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut ClientHost) -> 
     CommitPhase::TwoPhase(Box::new(commit))
 }
 
-const fn is_outage(error: &ClientError) -> bool {
+const fn is_group_unavailable(error: &ClientError) -> bool {
     use Rejection::{NoLeader, TimedOut, Unreachable};
     matches!(error, ClientError::Rejected(Unreachable | NoLeader | TimedOut))
 }
@@ -199,7 +202,7 @@ const fn is_outage(error: &ClientError) -> bool {
 fn start_validation(attempt: Attempt, outbox: &mut ClientHost) -> CommitPhase {
     let mut unchanged = BTreeMap::new();
     for (slot, versions) in attempt.watched {
-        // `VERSION` needs no log entry, but does not report the watch marks of absent keys.
+        // Prefer `VERSION`, which needs no log entry. But it cannot check a watched key that was absent.
         let read_only = !watches_absent_key(&versions);
         let (bytes, reply) = if read_only {
             let keys = versions.keys().map(Vec::as_slice);
@@ -264,7 +267,7 @@ impl Host<Vec<u8>> for ClientHost {
         self.random.u64(..)
     }
 
-    /// Picks the first slot, initially the lowest, so that transactions on the same keys share a primary slot.
+    /// Picks the first slot (initially the lowest) as primary, so that transactions on the same keys share one.
     fn choose_home(&self, slots: &[Slot]) -> Slot {
         slots[0]
     }

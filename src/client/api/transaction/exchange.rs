@@ -9,17 +9,18 @@ use crate::api::command::Command;
 use crate::api::outcome::Rejection;
 use crate::api::reply::Reply;
 
-/// An operation of several rounds. The driver sends a round's calls and reports all outcomes before the next round.
+/// A part of a transaction that takes several round trips. The driver sends each round's requests, and reports all
+/// their outcomes before the next round.
 pub(crate) trait Exchange {
     /// Returns the next round of calls, or `None` if the operation is finished.
-    fn round(&mut self) -> Option<CallRound>;
+    fn round(&mut self) -> Option<RequestRound>;
 
     /// Handles the outcome of the call sent to `slot`.
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time);
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct CallRound {
+pub(crate) struct RequestRound {
     /// The delay before the calls are sent.
     pub(crate) pause: Micros,
     pub(crate) calls: Vec<Call>,
@@ -32,7 +33,7 @@ pub(crate) struct Call {
     pub(super) read_only: bool,
 }
 
-impl CallRound {
+impl RequestRound {
     pub(super) fn from_calls(calls: impl IntoIterator<Item = Call>) -> Self {
         Self { pause: Micros(0), calls: calls.into_iter().collect() }
     }

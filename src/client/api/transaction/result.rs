@@ -20,8 +20,8 @@ pub struct Committed<T> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// A step was rejected. Or the commit may have happened ([`ClientError::Unknown`]), or has happened
-    /// ([`ClientError::Reply`]).
+    /// One of the transaction's requests failed. Either it was rejected, or the commit may have happened
+    /// ([`ClientError::Unknown`]), or the commit has happened ([`ClientError::Reply`]).
     #[error(transparent)]
     Client(#[from] ClientError),
     /// Other clients changed or locked the transaction's keys in every attempt, until the operation timeout.

@@ -12,7 +12,7 @@ use crate::api::seed::random_u64;
 const INITIAL_BACKOFF: Micros = Micros::from_millis(2);
 const BACKOFF_SHIFT_MAX: u32 = 7;
 
-/// How long an attempt waits for a locked slot, and a transaction for a group to adopt the cluster version.
+/// The timeout for waiting on a locked slot, and for waiting on a group to adopt the cluster version.
 const LOCK_WAIT_TIMEOUT: Micros = Micros::from_secs(4);
 
 #[derive(Debug)]

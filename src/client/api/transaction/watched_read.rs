@@ -6,7 +6,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Slot, Time};
 
 use super::attempt::{Attempt, keys_of};
-use super::exchange::{Call, CallRound, Exchange, reply_of};
+use super::exchange::{Call, Exchange, RequestRound, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::Rejection;
@@ -46,7 +46,8 @@ impl<'a> WatchedRead<'a> {
                     self.attempt.watched.entry(self.slot).or_default().insert(key, version);
                 }
                 Reply::Null if !self.keys_are_absent => self.unversioned_keys.push(key),
-                // Cluster version 1 replies with integers, which cannot reveal that a key was created and deleted.
+                // Cluster version 1 reports key versions as integers, which cannot reveal that a key was created and
+                // deleted.
                 _ => return Err(TransactionError::ClusterTooOld),
             }
         }
@@ -56,7 +57,7 @@ impl<'a> WatchedRead<'a> {
 }
 
 impl Exchange for WatchedRead<'_> {
-    fn round(&mut self) -> Option<CallRound> {
+    fn round(&mut self) -> Option<RequestRound> {
         if self.outcome.is_some() {
             return None;
         }
@@ -68,7 +69,7 @@ impl Exchange for WatchedRead<'_> {
             let keys = self.unversioned_keys.iter().map(Vec::as_slice);
             (call_of([name].into_iter().chain(keys)), !self.keys_are_absent)
         };
-        Some(CallRound::from_calls([Call { slot: self.slot, bytes, read_only }]))
+        Some(RequestRound::from_calls([Call { slot: self.slot, bytes, read_only }]))
     }
 
     fn take(&mut self, _: Slot, outcome: Result<Answer, ClientError>, _: Time) {
@@ -96,7 +97,7 @@ fn plan_read(attempt: &Attempt, call: &[u8]) -> Result<(Slot, Vec<Vec<u8>>), Tra
     if keys.iter().any(|&key| attempt.last_write_by_key.contains_key(key)) {
         return Err(TransactionError::ReadAfterWrite);
     }
-    // Watch each key only once, because watch marks are reference-counted and released only once.
+    // Watch each key only once, because the server counts the watches on an absent key and only one is released.
     keys.sort_unstable();
     keys.dedup();
     keys.retain(|&key| {

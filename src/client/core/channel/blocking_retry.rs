@@ -10,23 +10,23 @@ use sunstar_wire::client::{OperationKind, SealedRequest};
 
 use super::Channel;
 use crate::api::{Doubt, Outcome};
-use crate::core::batch::{Batch, BatchState, StagedBatch, decode_all};
-use crate::core::shared::Shared;
+use crate::core::batch::{Batch, BatchState, StagedBatch, decode_commands};
+use crate::core::shared::SharedState;
 use crate::core::unrouted::Caller;
 use crate::core::wire_fields::WireFields;
 
 impl Channel {
     /// Moves each blocking command of the timed-out frame at index `at` into its own frame for retrying, and fails the
     /// other commands. Returns false, and does nothing, if there is no command to retry.
-    pub(super) fn retain_blocking_calls(&mut self, at: usize, shared: &mut Shared) -> bool {
+    pub(super) fn retain_blocking_calls(&mut self, at: usize, shared: &mut SharedState) -> bool {
         let batch = &self.in_flight[at];
-        let is_in_doubt = batch.maybe_ran || batch.state != BatchState::Waiting;
-        let Some((session, first)) = batch.write_id else { return false };
+        let is_in_doubt = batch.may_have_executed || batch.state != BatchState::Waiting;
+        let Some((session, first)) = batch.session_sequence else { return false };
         if !is_in_doubt || batch.atomic || !self.is_in_map {
             return false;
         }
         let mut commands = Vec::new();
-        decode_all(&batch.frame, &batch.callers, &mut commands);
+        decode_commands(&batch.frame, &batch.callers, &mut commands);
         let retained: Vec<bool> = (commands.iter().zip(&batch.callers))
             .map(|(command, caller)| is_in_grace_period(&command.fields()[0], caller, shared))
             .collect();
@@ -55,12 +55,12 @@ impl Channel {
                 staged.builder.seal(request_id, self.group, Some((session, min_pending)), spare);
             let retry_batch = Batch {
                 request_id,
-                write_id: Some((session, sequence)),
+                session_sequence: Some((session, sequence)),
                 frame,
                 callers: staged.callers,
                 deadline,
                 state: BatchState::Waiting,
-                maybe_ran: true,
+                may_have_executed: true,
                 ..batch
             };
             self.in_flight.insert(next, retry_batch);
@@ -71,7 +71,7 @@ impl Channel {
 }
 
 /// Returns whether this is a blocking command that may still be retried after its deadline.
-fn is_in_grace_period(command: &WireFields<'_>, caller: &Caller, shared: &Shared) -> bool {
+fn is_in_grace_period(command: &WireFields<'_>, caller: &Caller, shared: &SharedState) -> bool {
     let call = (command.kind == OperationKind::Call).then(|| arguments_of(command.value));
     let [b"BLOCK", .., timeout] = call.flatten().unwrap_or_default()[..] else { return false };
     let own_timeout = || {

@@ -11,13 +11,13 @@ use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
 use crate::core::long_call::status_to_result;
 use crate::core::planted::{PlantedBug, is_planted};
-use crate::core::shared::{Misrouted, Shared};
-use crate::core::unrouted::{Caller, Unrouted};
+use crate::core::shared::{MisroutedCommand, SharedState};
+use crate::core::unrouted::{Caller, UnroutedCommand};
 
-pub(super) enum Disposition {
+pub(super) enum AnswerVerdict {
     Applied(Effect),
     /// The command is blocked, waiting for an element.
-    Waiting,
+    Blocked,
     Rejected(Rejection),
     Unknown(Doubt),
     Resubmit(NoEffectProof),
@@ -35,38 +35,38 @@ pub(super) struct AnswerClassifier<'a> {
     /// Whether the previous read has no result yet. If so, reads ordered after it are resent, so that they see no older
     /// state.
     previous_read_pending: bool,
-    /// The command stream in which a read hit a lock. Its later reads are repeated, to preserve their order.
-    locked_stream: Option<u64>,
+    /// The ID of the ordered command sequence in which a read hit a lock. Its later reads are resent to keep the order.
+    lock_blocked_stream: Option<u64>,
 }
 
 impl<'a> AnswerClassifier<'a> {
     pub(super) const fn new(batch: &'a Batch) -> Self {
-        Self { batch, previous_read_pending: false, locked_stream: None }
+        Self { batch, previous_read_pending: false, lock_blocked_stream: None }
     }
 
     #[inline]
-    pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> Disposition {
-        let is_behind_lock =
-            self.locked_stream == Some(caller.order_stream) && row.status != Status::WrongSlot;
+    pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> AnswerVerdict {
+        let is_behind_lock = self.lock_blocked_stream == Some(caller.order_stream)
+            && row.status != Status::WrongSlot;
         if self.previous_read_pending && caller.follows_previous || is_behind_lock {
-            return Disposition::Resubmit(NoEffectProof { redirect_to: None });
+            return AnswerVerdict::Resubmit(NoEffectProof { redirect_to: None });
         }
         self.previous_read_pending = (row.status == Status::WrongSlot
             || caller.is_redis_command && value == FOREIGN_KEY_ANSWER)
-            && self.batch.write_id.is_none();
+            && self.batch.session_sequence.is_none();
         if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
-            self.locked_stream = Some(caller.order_stream);
+            self.lock_blocked_stream = Some(caller.order_stream);
         }
-        Disposition::from_answer(row, self.batch)
+        AnswerVerdict::from_answer(row, self.batch)
     }
 }
 
-impl Disposition {
+impl AnswerVerdict {
     #[inline]
     pub(super) fn from_answer(row: Answer, batch: &Batch) -> Self {
-        let is_read = batch.write_id.is_none();
+        let is_read = batch.session_sequence.is_none();
         match row.status {
-            Status::Waiting => Self::Waiting,
+            Status::Waiting => Self::Blocked,
             Status::WrongSlot => {
                 let target = GroupId(u32::try_from(row.number).unwrap_or_default());
                 Self::Resubmit(NoEffectProof { redirect_to: Some(target) })
@@ -90,15 +90,15 @@ impl NoEffectProof {
     /// Queues the command for rerouting. `source` is the index of its channel, and `value` is the answer's payload.
     pub(super) fn resubmit(
         self,
-        command: Unrouted,
+        command: UnroutedCommand,
         source: usize,
         value: &[u8],
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         match self.redirect_to {
             Some(target) => {
                 let blocking_lock = value.to_vec();
-                let misrouted = Misrouted { command, source, target, blocking_lock };
+                let misrouted = MisroutedCommand { command, source, target, blocking_lock };
                 shared.redirected_commands.push(misrouted);
             }
             None => shared.unrouted_commands.push(command),

@@ -15,12 +15,12 @@ use sunstar_base::{ConnectionId, Micros, NodeId};
 
 use super::Channel;
 use super::members::Lanes;
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 /// Round-trip time differences up to this value are ignored as noise.
 const RTT_NOISE: Micros = Micros(250);
 
-/// The group's latency divided by this is the most extra round-trip time with which a leader counts as nearby.
+/// A leader counts as nearby if its extra round-trip time is at most the group's latency divided by this.
 const RTT_TOLERANCE_DIVISOR: u64 = 4;
 
 /// The target number of frames in flight per leader, so that network transfer overlaps with execution.
@@ -31,8 +31,8 @@ const SPLIT_FRAME_BYTES_MIN: usize = 16 << 10;
 
 impl Channel {
     /// Connects to all lane leaders and periodically requests the shard map, unless the gateway's own node leads a lane.
-    pub(super) fn connect_leaders(&mut self, shared: &mut Shared) {
-        if self.has_own_lane(shared) {
+    pub(super) fn connect_leaders(&mut self, shared: &mut SharedState) {
+        if self.local_node_leads_lane(shared) {
             return self.lanes.release_links(shared);
         }
         let Lanes { leaders, map_request_count, .. } = &mut self.lanes;
@@ -51,17 +51,17 @@ impl Channel {
 
     /// Updates the lane leaders from a new shard map. `is_fetching`: the target node may hold a reply that is being
     /// downloaded.
-    pub(crate) fn on_leaders(
+    pub(crate) fn update_lane_leaders(
         &mut self,
         leaders: (NodeId, &[NodeId]),
         is_fetching: bool,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         self.lanes.update(leaders, shared);
         if self.is_stalled(shared) {
             self.abandon_former_leaders(shared);
         }
-        if !is_fetching || !self.lanes.has_leader(self.target) {
+        if !is_fetching || !self.lanes.has_leader(self.target_node) {
             self.choose_target(shared);
         }
     }
@@ -71,26 +71,27 @@ impl Channel {
     }
 
     /// Returns whether the client is a gateway whose own node is one of the group's several leaders.
-    pub(super) fn has_own_lane(&self, shared: &Shared) -> bool {
+    pub(super) fn local_node_leads_lane(&self, shared: &SharedState) -> bool {
         self.has_lanes()
             && shared.session_owner.is_some_and(|owner| self.leader_hint == Some(owner.node))
     }
 
-    /// Selects a nearby lane leader as the target. The client number spreads clients over the leaders.
-    pub(super) fn choose_target(&mut self, shared: &mut Shared) {
-        if !self.has_lanes() || self.has_own_lane(shared) {
+    /// Chooses a nearby leader of a multi-leader group to send to. Clients prefer different leaders, to spread load.
+    pub(super) fn choose_target(&mut self, shared: &mut SharedState) {
+        if !self.has_lanes() || self.local_node_leads_lane(shared) {
             return;
         }
         let near = || self.near_leaders(shared).map(|(at, _)| (at, self.lanes.leaders[at].node));
-        let preferred = shared.client_number() % self.lanes.leaders.len() as u64;
-        let chosen = near().min_by_key(|&(at, node)| (at as u64 != preferred, node != self.target));
+        let preferred = shared.load_balancing_id() % self.lanes.leaders.len() as u64;
+        let chosen =
+            near().min_by_key(|&(at, node)| (at as u64 != preferred, node != self.target_node));
         if let Some((_, leader)) = chosen {
-            self.prepare_switch(leader, shared);
+            self.prepare_leader_switch(leader, shared);
         }
     }
 
     /// Returns the index and connection of each connected lane leader with a low round-trip time.
-    fn near_leaders(&self, shared: &Shared) -> impl Iterator<Item = (usize, ConnectionId)> {
+    fn near_leaders(&self, shared: &SharedState) -> impl Iterator<Item = (usize, ConnectionId)> {
         let connected = self.lanes.leaders.iter().enumerate().filter_map(|(at, leader)| {
             let link = leader.link.filter(|&link| shared.is_ready(link))?;
             Some((at, link, shared.round_trip_time(leader.node)?.0))
@@ -101,12 +102,12 @@ impl Channel {
     }
 
     /// Returns the connection for the next frame of writes, if writes are spread over several leaders.
-    pub(super) fn next_lane(&mut self, shared: &Shared) -> Option<ConnectionId> {
+    pub(super) fn next_lane_link(&mut self, shared: &SharedState) -> Option<ConnectionId> {
         if !self.has_lanes() || shared.session_owner.is_some() {
             return None;
         }
         let unanswered = |link| -> usize {
-            let sent = self.in_flight.iter().filter(|it| it.sent_on(link));
+            let sent = self.in_flight.iter().filter(|it| it.is_in_flight_on(link));
             sent.map(|it| it.frame.bytes().len()).sum()
         };
         let (at, link) = self
@@ -118,8 +119,8 @@ impl Channel {
 
     /// Sizes the next frames so that the outstanding writes occupy all near leaders. Ordered writes are not divided,
     /// because their frames would wait for each other.
-    pub(super) fn update_split_size(&mut self, shared: &Shared) {
-        let sealed = self.in_flight.iter().filter(|it| it.write_id.is_some());
+    pub(super) fn update_split_size(&mut self, shared: &SharedState) {
+        let sealed = self.in_flight.iter().filter(|it| it.session_sequence.is_some());
         let staged = self.staged_writes.iter().take(shared.options.frames_in_flight_max);
         let sizes = sealed.map(|it| it.frame.bytes().len());
         let bytes: usize = sizes.chain(staged.map(|it| it.builder.data_len())).sum();

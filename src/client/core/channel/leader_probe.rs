@@ -15,7 +15,7 @@ use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
 use super::members::LeaderProbe;
 use super::{Channel, Session};
 use crate::core::batch::BatchState;
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 /// The base time without a reply after which a channel probes for a new leader. Twice the group's latency is added.
 const STALL_TIMEOUT_MIN: Micros = Micros::from_millis(100);
@@ -26,10 +26,10 @@ const PROBE_PAUSE_MIN: Micros = Micros::from_millis(10);
 /// The longest pause between two probes, and the delay before reconnecting to a lost member.
 const PROBE_PAUSE_MAX: Micros = Micros::from_millis(500);
 
-/// The divisor of the stall duration that is added to the probe pause, so that a dead group gets few probes.
+/// The pause between leader probes grows by the time without a reply divided by this, so a dead group gets few.
 const PROBE_PAUSE_DIVISOR: u64 = 64;
 
-/// The approximate window of the latency's moving average, in frames.
+/// The approximate number of recent replies that the moving average of a group's latency covers.
 const LATENCY_WINDOW_FRAMES: u64 = 8;
 
 impl Channel {
@@ -62,22 +62,22 @@ impl Channel {
         self.sent_requests().map(|(_, at)| at).chain(self.leader_search_start).min()
     }
 
-    pub(super) fn is_stalled(&self, shared: &Shared) -> bool {
+    pub(super) fn is_stalled(&self, shared: &SharedState) -> bool {
         self.waiting_since().is_some_and(|since| since + self.stall_timeout() <= shared.now)
     }
 
     /// Returns whether the client is a gateway that can rely on its own node to report the next leader.
-    fn relies_on_local_hint(&self, shared: &Shared) -> bool {
+    fn relies_on_local_hint(&self, shared: &SharedState) -> bool {
         let is_at_target = |(link, _)| self.link == Some(link);
         shared.session_owner.is_some()
-            && (!self.has_lanes() || self.has_own_lane(shared))
+            && (!self.has_lanes() || self.local_node_leads_lane(shared))
             && self
                 .leader_hint
-                .is_none_or(|it| it == self.target && self.sent_requests().all(is_at_target))
+                .is_none_or(|it| it == self.target_node && self.sent_requests().all(is_at_target))
     }
 
     /// Sends the due leader probes if the channel is stalled, and otherwise stops probing.
-    pub(super) fn probe_if_stalled(&mut self, shared: &mut Shared) {
+    pub(super) fn probe_if_stalled(&mut self, shared: &mut SharedState) {
         if self.is_idle() {
             self.leader_search_start = None;
         }
@@ -96,7 +96,7 @@ impl Channel {
             }
         }
         // Skip a group's sole leader: it answers probes without confirming its leadership, even if deposed.
-        let only_leader = (!self.has_lanes()).then_some(self.target);
+        let only_leader = (!self.has_lanes()).then_some(self.target_node);
         for probe in self.probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
             if shared.now < probe.due_at {
                 shared.schedule_wakeup(probe.due_at);
@@ -111,7 +111,7 @@ impl Channel {
     }
 
     #[inline]
-    pub(super) fn stop_probing(&mut self, shared: &mut Shared) {
+    pub(super) fn stop_probing(&mut self, shared: &mut SharedState) {
         while let Some(probe) = self.probes.pop() {
             if let Some(link) = probe.link {
                 shared.release_link(link);
@@ -124,7 +124,7 @@ impl Channel {
         &mut self,
         link: ConnectionId,
         head: &ReplyHead,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         let Some(at) = self.probes.iter().position(|it| it.request_id == Some(head.request)) else {
             return;
@@ -134,12 +134,12 @@ impl Channel {
             Micros(PROBE_PAUSE_MIN.0 + waited.0 / PROBE_PAUSE_DIVISOR).min(PROBE_PAUSE_MAX);
         match head.outcome {
             Fate::Ok if self.has_lanes() => shared.ask_for_leaders(link),
-            Fate::Ok if head.leader == self.target => {
+            Fate::Ok if head.leader == self.target_node => {
                 pause = pause.max(self.stall_timeout());
                 self.resume_at = shared.now;
                 self.abandon_former_leaders(shared);
             }
-            Fate::Ok => self.prepare_switch(head.leader, shared),
+            Fate::Ok => self.prepare_leader_switch(head.leader, shared),
             Fate::NotLeader => {}
             _ => pause = PROBE_PAUSE_MAX,
         }
@@ -147,7 +147,7 @@ impl Channel {
     }
 
     /// Resets the probe that used a closed connection, and schedules its retry.
-    pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut Shared) {
+    pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut SharedState) {
         if let Some(probe) = self.probes.iter_mut().find(|it| it.link == Some(link)) {
             (probe.link, probe.request_id, probe.due_at) =
                 (None, None, shared.now + PROBE_PAUSE_MAX);

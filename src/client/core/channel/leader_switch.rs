@@ -15,7 +15,7 @@
 use sunstar_base::{ConnectionId, Micros, NodeId};
 
 use super::Channel;
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 /// The minimum time between attempts to switch away from a responsive target.
 const LEADER_SWITCH_INTERVAL: Micros = Micros::from_secs(2);
@@ -23,7 +23,7 @@ const LEADER_SWITCH_INTERVAL: Micros = Micros::from_secs(2);
 impl Channel {
     /// Handles the leader hint in a successful reply. If the group has several Raft logs, `leader` leads the first.
     #[inline]
-    pub(super) fn on_leader_hint(&mut self, leader: NodeId, shared: &mut Shared) {
+    pub(super) fn on_leader_hint(&mut self, leader: NodeId, shared: &mut SharedState) {
         if self.has_lanes() {
             return;
         }
@@ -37,31 +37,33 @@ impl Channel {
     ///
     /// The report may be older than the last redirect, so only a change counts. A lane led by the local node is retried
     /// periodically, because no other leader would redirect the gateway back to it.
-    pub(crate) fn on_local_hint(
+    pub(crate) fn on_local_leader_hint(
         &mut self,
         leader: Option<NodeId>,
         is_up: impl Fn(NodeId) -> bool,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) -> bool {
         let has_changed = std::mem::replace(&mut self.leader_hint, leader) != leader;
-        let counts = self.has_own_lane(shared) || has_changed && !self.has_lanes();
+        let counts = self.local_node_leads_lane(shared) || has_changed && !self.has_lanes();
         let Some(leader) = leader.filter(|_| counts) else { return has_changed };
         if !has_changed {
             self.prepare_switch_if_due(leader, shared);
-        } else if !is_up(self.target) || self.sent_requests().next().is_none() {
+        } else if !is_up(self.target_node) || self.sent_requests().next().is_none() {
             self.switch_target(leader, shared);
         } else {
             self.resume_at = shared.now;
-            self.prepare_switch(leader, shared);
+            self.prepare_leader_switch(leader, shared);
         }
         has_changed || self.next_target.is_some()
     }
 
     #[inline]
-    fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut Shared) {
-        if leader != self.target && self.next_target.is_none() && shared.now >= self.next_switch_at
+    fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut SharedState) {
+        if leader != self.target_node
+            && self.next_target.is_none()
+            && shared.now >= self.next_switch_at
         {
-            self.prepare_switch(leader, shared);
+            self.prepare_leader_switch(leader, shared);
             if self.next_target.is_some() {
                 self.next_switch_at = shared.now + LEADER_SWITCH_INTERVAL;
             }
@@ -69,18 +71,18 @@ impl Channel {
     }
 
     /// Connects to `leader` as the next target, unless it is the current one. Cancels any pending switch.
-    pub(super) fn prepare_switch(&mut self, leader: NodeId, shared: &mut Shared) {
+    pub(super) fn prepare_leader_switch(&mut self, leader: NodeId, shared: &mut SharedState) {
         if let Some((_, call)) = self.next_target.take() {
             shared.release_link(call);
         }
-        if leader != self.target {
+        if leader != self.target_node {
             self.next_target = shared.acquire_link(leader, self.group).map(|call| (leader, call));
         }
     }
 
-    /// Switches to the next target if its connection is ready. Returns whether new frames must wait, so that they do
-    /// not overtake frames that the current target has not answered.
-    pub(super) fn switch_if_ready(&mut self, shared: &mut Shared) -> bool {
+    /// Switches to the newly chosen leader if its connection is ready. Returns whether new frames must wait, so that
+    /// they do not overtake frames that the current node has not answered.
+    pub(super) fn switch_leader_if_ready(&mut self, shared: &mut SharedState) -> bool {
         let Some((leader, _)) = self.next_target.filter(|it| shared.is_ready(it.1)) else {
             return false;
         };
@@ -93,19 +95,19 @@ impl Channel {
     }
 
     /// Switches to `leader` immediately, and resends to it the frames that the previous node has not answered.
-    fn switch_target(&mut self, leader: NodeId, shared: &mut Shared) {
-        if let Some(link) = self.link.filter(|_| leader != self.target) {
+    fn switch_target(&mut self, leader: NodeId, shared: &mut SharedState) {
+        if let Some(link) = self.link.filter(|_| leader != self.target_node) {
             self.abandon_requests(link);
         }
-        // The released connection to `leader` stays open, and is reacquired if it reaches the group's core.
+        // Releasing does not close the connection to `leader`. It is reused if it reaches the core hosting the group.
         self.release_target_links(shared);
-        (self.target, self.resume_at, self.leader_search_start) = (leader, shared.now, None);
+        (self.target_node, self.resume_at, self.leader_search_start) = (leader, shared.now, None);
         self.abandon_former_leaders(shared);
     }
 
     /// Abandons the requests sent to nodes that are neither the channel's target nor one of the group's leaders.
-    pub(super) fn abandon_former_leaders(&mut self, shared: &Shared) {
-        let leads = |node| node == self.target || self.lanes.has_leader(node);
+    pub(super) fn abandon_former_leaders(&mut self, shared: &SharedState) {
+        let leads = |node| node == self.target_node || self.lanes.has_leader(node);
         let links = self.sent_requests().map(|(link, _)| link);
         let stale_links: Vec<ConnectionId> =
             links.filter(|&link| !shared.remote_node(link).is_some_and(leads)).collect();

@@ -2,7 +2,7 @@
 
 use sunstar_base::{ConnectionId, NodeId, Time};
 
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 /// An empty read that a stalled channel sends to one member to discover the leader.
 #[derive(Debug)]
@@ -49,7 +49,11 @@ impl Lanes {
     }
 
     /// Replaces the lane leaders with those of a shard map. Unchanged leaders keep their connections.
-    pub(super) fn update(&mut self, (first, others): (NodeId, &[NodeId]), shared: &mut Shared) {
+    pub(super) fn update(
+        &mut self,
+        (first, others): (NodeId, &[NodeId]),
+        shared: &mut SharedState,
+    ) {
         let mut before = std::mem::take(&mut self.leaders);
         for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
             if let Err(at) = self.leaders.binary_search_by_key(&node, |it| it.node) {
@@ -64,14 +68,14 @@ impl Lanes {
     }
 
     /// Marks the leader on connection `link` as failed, so that it is skipped until a shard map lists it again.
-    pub(super) fn mark_failed(&mut self, link: ConnectionId, shared: &mut Shared) {
+    pub(super) fn mark_failed(&mut self, link: ConnectionId, shared: &mut SharedState) {
         if let Some(leader) = self.leaders.iter_mut().find(|it| it.link == Some(link)) {
             (leader.link, leader.has_failed) = (None, true);
             shared.release_link(link);
         }
     }
 
-    pub(super) fn release_links(&mut self, shared: &mut Shared) {
+    pub(super) fn release_links(&mut self, shared: &mut SharedState) {
         for link in self.leaders.iter_mut().filter_map(|it| it.link.take()) {
             shared.release_link(link);
         }

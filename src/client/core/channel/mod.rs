@@ -30,7 +30,7 @@ use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_
 use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
 use super::planted::{PlantedBug, is_planted};
-use super::shared::Shared;
+use super::shared::SharedState;
 use super::unrouted::Caller;
 use super::wire_fields::WireFields;
 use crate::api::Rejection;
@@ -46,7 +46,7 @@ pub(super) struct Channel {
     /// The group's nodes, according to the last shard map that listed the group.
     members: Vec<NodeId>,
     /// The node that frames are sent to: the leader if known, otherwise each member in turn.
-    target: NodeId,
+    target_node: NodeId,
     lanes: Lanes,
     /// In a gateway, the group's leader according to the local node.
     leader_hint: Option<NodeId>,
@@ -56,11 +56,11 @@ pub(super) struct Channel {
     leader_search_start: Option<Time>,
     /// The leader-discovery probe for each member. Empty unless the channel is stalled.
     probes: Vec<LeaderProbe>,
-    /// The leader that will become the target, and the connection being opened to it.
+    /// The leader that this channel will send to next, and the connection being opened to it.
     next_target: Option<(NodeId, ConnectionId)>,
     /// The earliest time for the next attempt to switch away from a responsive target.
     next_switch_at: Time,
-    /// The connection to `target`, shared by all channels that use the same server core. Frames sent on a previous
+    /// The connection to `target_node`, shared by all channels that use the same server core. Frames sent on a previous
     /// connection may still be answered on that connection.
     link: Option<ConnectionId>,
     session: Session,
@@ -68,7 +68,7 @@ pub(super) struct Channel {
     next_sequence: Sequence,
     staged_writes: VecDeque<StagedBatch>,
     staged_reads: VecDeque<StagedBatch>,
-    /// The sealed frames in sealing order, so the writes of a session have ascending sequence numbers.
+    /// The encoded frames awaiting a reply, oldest first, so the writes of a session have ascending sequence numbers.
     in_flight: VecDeque<Batch>,
     /// The end of the current back-off, before which nothing is sent.
     resume_at: Time,
@@ -94,7 +94,7 @@ enum Session {
 
 /// The largest deadline difference within a frame. A frame has one deadline, so this bounds how early a command can
 /// time out.
-const DEADLINE_SPREAD_MAX: Micros = Micros::from_millis(500);
+const FRAME_DEADLINE_GAP_MAX: Micros = Micros::from_millis(500);
 
 /// The number of attempts on one node, without a leader hint, before the next member is tried.
 const TRIES_PER_MEMBER: u32 = 4;
@@ -106,7 +106,7 @@ impl Channel {
             own_index,
             is_in_map: true,
             members: Vec::new(),
-            target: NodeId::default(),
+            target_node: NodeId::default(),
             lanes: Lanes::default(),
             leader_hint: None,
             latency: Micros(0),
@@ -137,7 +137,7 @@ impl Channel {
         &mut self,
         members: &[NodeId],
         (leader, others): (NodeId, &[NodeId]),
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         self.is_in_map = true;
         members.clone_into(&mut self.members);
@@ -146,21 +146,22 @@ impl Channel {
             // Keep the current connection, because its node will redirect the client if it is not the leader.
             return;
         }
-        // Prefer the local lane leader, because a map from another node would name that node as leader.
-        let leader = self.leader_hint.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
+        // Prefer the local node if it is one of the group's leaders, as a map from another leader would name that one.
+        let leader =
+            self.leader_hint.filter(|_| self.local_node_leads_lane(shared)).unwrap_or(leader);
         if members.contains(&leader) {
-            self.target = leader;
-        } else if !members.contains(&self.target) {
+            self.target_node = leader;
+        } else if !members.contains(&self.target_node) {
             self.rotate_target();
         }
     }
 
-    /// Adds one command to the current unsealed frame, or stages several as an atomic frame of their own.
+    /// Queues one command in the frame that is being built, or several commands as an atomic frame of their own.
     pub(super) fn stage(
         &mut self,
         commands: &[WireFields<'_>],
         caller: Caller,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
@@ -170,7 +171,7 @@ impl Channel {
             atomic
                 || staged.is_full_for(commands[0].size(), &shared.options)
                 || split_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
-                || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_MAX.0
+                || staged.deadline.0.abs_diff(caller.deadline.0) > FRAME_DEADLINE_GAP_MAX.0
         });
         if begins {
             let staged = shared.new_staged_batch();
@@ -192,13 +193,13 @@ impl Channel {
         }
     }
 
-    /// Adds a command to the unsent frame that ends with its predecessor, if such a frame exists and is not full.
+    /// Adds a command directly after the previously submitted one, if that is last in an unsent frame that is not full.
     #[inline]
-    pub(super) fn try_stage_chained(
+    pub(super) fn try_enqueue_chained(
         &mut self,
         command: &WireFields<'_>,
         caller: Caller,
-        shared: &Shared,
+        shared: &SharedState,
     ) -> bool {
         let queue =
             if command.is_read() { &mut self.staged_reads } else { &mut self.staged_writes };
@@ -219,17 +220,17 @@ impl Channel {
     }
 
     /// Sends all frames and probes that are ready.
-    pub(super) fn flush(&mut self, shared: &mut Shared) {
+    pub(super) fn flush(&mut self, shared: &mut SharedState) {
         if self.has_lanes() && !self.is_idle() {
             self.connect_leaders(shared);
         }
-        if !self.switch_if_ready(shared) && self.has_unsent_frames() {
+        if !self.switch_leader_if_ready(shared) && self.has_unsent_frames() {
             self.send_frames(shared);
         }
         self.probe_if_stalled(shared);
     }
 
-    fn send_frames(&mut self, shared: &mut Shared) {
+    fn send_frames(&mut self, shared: &mut SharedState) {
         if shared.now < self.resume_at {
             shared.schedule_wakeup(self.resume_at);
             return;
@@ -259,11 +260,11 @@ impl Channel {
     }
 
     /// Returns the connection to the target if it is ready. Starts connecting if there is none.
-    fn ready_link(&mut self, shared: &mut Shared) -> Option<ConnectionId> {
+    fn ready_link(&mut self, shared: &mut SharedState) -> Option<ConnectionId> {
         if let Some(link) = self.link {
             return shared.is_ready(link).then_some(link);
         }
-        let Some(link) = shared.acquire_link(self.target, self.group) else {
+        let Some(link) = shared.acquire_link(self.target_node, self.group) else {
             self.back_off(shared);
             self.rotate_target();
             shared.map_stale = true;
@@ -273,27 +274,27 @@ impl Channel {
         shared.is_ready(link).then_some(link)
     }
 
-    pub(super) fn release_target_links(&mut self, shared: &mut Shared) {
+    pub(super) fn release_target_links(&mut self, shared: &mut SharedState) {
         for link in self.link.take().into_iter().chain(self.next_target.take().map(|it| it.1)) {
             shared.release_link(link);
         }
     }
 
-    pub(super) fn release_all_links(&mut self, shared: &mut Shared) {
+    pub(super) fn release_all_links(&mut self, shared: &mut SharedState) {
         self.release_target_links(shared);
         self.lanes.release_links(shared);
         self.stop_probing(shared);
     }
 
-    /// Releases a connection that exceeds a new limit. A busy channel keeps it, to avoid reordering its frames.
-    pub(super) fn release_surplus_link(&mut self, shared: &mut Shared) {
-        if self.is_idle() && shared.ingress_group(self.target, self.group) != self.group {
+    /// Releases a connection that a new per-node connection limit forbids. A busy channel keeps it, to preserve order.
+    pub(super) fn release_surplus_link(&mut self, shared: &mut SharedState) {
+        if self.is_idle() && shared.ingress_group(self.target_node, self.group) != self.group {
             self.release_all_links(shared);
         }
     }
 
     /// Handles a connection becoming ready. Returns whether this channel may have been waiting for it.
-    pub(super) fn on_ready(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
+    pub(super) fn on_link_ready(&mut self, link: ConnectionId, shared: &mut SharedState) -> bool {
         let waited = self.link == Some(link);
         if waited && !shared.link_serves_group(link, self.group) {
             // The node's core count differs from the assumed one, so the connection reaches the wrong core.
@@ -305,7 +306,7 @@ impl Channel {
         waited || self.next_target.is_some() || !self.probes.is_empty()
     }
 
-    fn open_session(&mut self, link: ConnectionId, shared: &mut Shared) {
+    fn open_session(&mut self, link: ConnectionId, shared: &mut SharedState) {
         if self.session != Session::Closed || self.staged_writes.is_empty() {
             return;
         }
@@ -320,7 +321,7 @@ impl Channel {
         shared.schedule_wakeup(shared.now + shared.options.request_timeout);
     }
 
-    fn resend_frames(&mut self, link: ConnectionId, shared: &mut Shared) {
+    fn resend_frames(&mut self, link: ConnectionId, shared: &mut SharedState) {
         for batch in &mut self.in_flight {
             if batch.state == BatchState::Waiting {
                 shared.counters.frames_repeated += 1;
@@ -329,7 +330,7 @@ impl Channel {
         }
     }
 
-    fn seal_writes(&mut self, link: ConnectionId, shared: &mut Shared) {
+    fn seal_writes(&mut self, link: ConnectionId, shared: &mut SharedState) {
         let Session::Open(session) = self.session else { return };
         while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
             let min_pending = self.min_pending_sequence(session);
@@ -342,12 +343,12 @@ impl Channel {
                 end - min_pending.0 <= SESSION_WINDOW_MAX
             };
             let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
-            let link = self.next_lane(shared).unwrap_or(link);
+            let link = self.next_lane_link(shared).unwrap_or(link);
             self.seal_and_send(staged, Some((session, min_pending)), link, shared);
         }
     }
 
-    fn seal_reads(&mut self, link: ConnectionId, shared: &mut Shared) {
+    fn seal_reads(&mut self, link: ConnectionId, shared: &mut SharedState) {
         while self.frames_in_flight(false) < shared.options.frames_in_flight_max {
             let Some(staged) = self.staged_reads.pop_front() else { break };
             self.seal_and_send(staged, None, link, shared);
@@ -360,28 +361,28 @@ impl Channel {
         mut staged: StagedBatch,
         session: Option<(SessionId, Sequence)>,
         link: ConnectionId,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) {
         let (request_id, spare) =
             (shared.next_request_id(), shared.spare_frames.pop().unwrap_or_default());
         let frame = staged.builder.seal(request_id, self.group, session, spare);
-        let write_id = session.map(|(session, _)| (session, staged.first_sequence));
+        let session_sequence = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
         let StagedBatch { deadline, atomic, .. } = staged;
-        shared.recycle_staged(staged);
+        shared.recycle_staged_batch(staged);
         let state = BatchState::Waiting;
-        let blocks_staged_writes =
-            write_id.is_some() && self.staged_writes.front().is_some_and(|next| next.must_wait);
+        let blocks_staged_writes = session_sequence.is_some()
+            && self.staged_writes.front().is_some_and(|next| next.must_wait);
         let mut batch = Batch {
             request_id,
-            write_id,
+            session_sequence,
             frame,
             callers,
             deadline,
             state,
             atomic,
-            maybe_ran: false,
+            may_have_executed: false,
             blocks_staged_writes,
         };
         send_batch(&mut batch, self.own_index, link, shared);
@@ -394,7 +395,7 @@ impl Channel {
         Some(batch.frame.bytes())
     }
 
-    /// Whether the command with this ticket is staged or in flight.
+    /// Returns whether the command with this ticket is waiting to be sent or is in flight.
     pub(super) fn has_command(&self, ticket: u64) -> bool {
         let staged = self.staged_writes.iter().chain(&self.staged_reads).map(|it| &it.callers);
         let sealed = self.in_flight.iter().map(|it| &it.callers);
@@ -402,12 +403,12 @@ impl Channel {
     }
 
     fn frames_in_flight(&self, writes: bool) -> usize {
-        self.in_flight.iter().filter(|batch| batch.write_id.is_some() == writes).count()
+        self.in_flight.iter().filter(|batch| batch.session_sequence.is_some() == writes).count()
     }
 
     /// Returns the lowest sequence number in `session` that has no outcome yet.
     fn min_pending_sequence(&self, session: SessionId) -> Sequence {
-        let in_flight = self.in_flight.iter().find_map(|batch| match batch.write_id {
+        let in_flight = self.in_flight.iter().find_map(|batch| match batch.session_sequence {
             Some((id, first)) if id == session => Some(first),
             _ => None,
         });
@@ -418,26 +419,26 @@ impl Channel {
 
     /// Makes the next member of the group the target.
     fn rotate_target(&mut self) {
-        let position = self.members.iter().position(|&member| member == self.target);
+        let position = self.members.iter().position(|&member| member == self.target_node);
         let next = position.map_or(0, |position| (position + 1) % self.members.len());
-        self.target = self.members.get(next).copied().unwrap_or_default();
+        self.target_node = self.members.get(next).copied().unwrap_or_default();
     }
 
     /// Records a failure and pauses the channel with exponential back-off.
-    fn back_off(&mut self, shared: &mut Shared) {
+    fn back_off(&mut self, shared: &mut SharedState) {
         self.failure_count = self.failure_count.saturating_add(1);
         self.resume_at = shared.now + shared.backoff(self.failure_count);
     }
 
-    /// Discards the session, and reroutes the staged writes so that they are renumbered in the next session.
-    fn forget_session(&mut self, shared: &mut Shared) {
+    /// Discards the session, and reroutes the unsent writes so that they are renumbered in the next session.
+    fn forget_session(&mut self, shared: &mut SharedState) {
         self.session = Session::Closed;
-        self.unstage_writes(shared);
+        self.reroute_unsent_writes(shared);
         self.next_sequence = Sequence(1);
     }
 
     /// Queues the unsent writes for rerouting, and frees their sequence numbers for reuse.
-    fn unstage_writes(&mut self, shared: &mut Shared) {
+    fn reroute_unsent_writes(&mut self, shared: &mut SharedState) {
         if let Some(first) = self.staged_writes.front() {
             self.next_sequence = first.first_sequence;
         }
@@ -447,7 +448,7 @@ impl Channel {
     }
 }
 
-fn send_batch(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut Shared) {
+fn send_batch(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut SharedState) {
     shared.schedule_send(link).send(batch, channel);
     batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
     shared.counters.frames_sent += 1;

@@ -2,7 +2,7 @@
 
 use super::Channel;
 use crate::core::batch::{Batch, BatchState};
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 impl Channel {
     /// Marks the group as absent from the shard map. `apply_map` reverses this if the new map lists it.
@@ -21,12 +21,13 @@ impl Channel {
 
     /// If the group was removed, reroutes its unexecuted commands. Writes that may have executed stay, because only
     /// this group knows their outcome.
-    pub(crate) fn reroute_if_removed(&mut self, shared: &mut Shared) {
+    pub(crate) fn reroute_if_removed(&mut self, shared: &mut SharedState) {
         if self.is_in_map {
             return;
         }
         let harmless = |batch: &Batch| {
-            batch.state == BatchState::Waiting && (batch.write_id.is_none() || !batch.maybe_ran)
+            batch.state == BatchState::Waiting
+                && (batch.session_sequence.is_none() || !batch.may_have_executed)
         };
         if self.in_flight.iter().all(|batch| !batch.blocks_staged_writes || harmless(batch)) {
             self.forget_session(shared);

@@ -6,14 +6,14 @@ use std::ops::Range;
 use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
-use super::classifier::{AnswerClassifier, Disposition};
-use super::transfer_replies::{may_start_transfer, step_outcome};
+use super::classifier::{AnswerClassifier, AnswerVerdict};
+use super::transfer_replies::{may_start_transfer, transfer_step_outcome};
 use super::{Channel, Session, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
-use crate::core::batch::{Batch, BatchState, decode_all};
+use crate::core::batch::{Batch, BatchState, decode_commands};
 use crate::core::completions::is_internal_ticket;
 use crate::core::planted::{PlantedBug, is_planted};
-use crate::core::shared::{Misrouted, Shared};
+use crate::core::shared::{MisroutedCommand, SharedState};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Channel {
         &mut self,
         link: ConnectionId,
         reply: &ReplyView<'_>,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         match self.session {
             Session::Opening { request_id, .. } if request_id == reply.head.request => {
@@ -44,7 +44,12 @@ impl Channel {
         self.leader_search_start.take_if(|_| !matches!(status, Fate::NotLeader | Fate::WrongGroup));
     }
 
-    fn on_session_reply(&mut self, link: ConnectionId, reply: &ReplyView<'_>, shared: &mut Shared) {
+    fn on_session_reply(
+        &mut self,
+        link: ConnectionId,
+        reply: &ReplyView<'_>,
+        shared: &mut SharedState,
+    ) {
         self.session = Session::Closed;
         self.end_leader_search(reply.head.outcome);
         match reply.head.outcome {
@@ -61,7 +66,7 @@ impl Channel {
                 // A disk that is too full to open a session is also too full for the writes that wait for the session.
                 if status == Fate::DiskFull && !reply.is_empty() {
                     let before = shared.unrouted_commands.len();
-                    self.unstage_writes(shared);
+                    self.reroute_unsent_writes(shared);
                     self.forward_or_reject(before, reply, shared);
                 } else if status == Fate::DiskFull {
                     self.reject_staged_writes(shared);
@@ -75,7 +80,7 @@ impl Channel {
         &mut self,
         link: ConnectionId,
         reply: &ReplyView<'_>,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         let request = reply.head.request;
         let matches_reply = |batch: &Batch| {
@@ -90,12 +95,13 @@ impl Channel {
         self.end_leader_search(reply.head.outcome);
         if reply.head.outcome == Fate::Ok {
             let batch = &self.in_flight[at];
-            let is_ordered_read = shared.options.in_order && batch.write_id.is_none();
+            let is_ordered_read = shared.options.in_order && batch.session_sequence.is_none();
             match batch.state {
                 BatchState::Sent { connection, sent_at } if connection == link => {
                     self.record_latency(shared.now.since(sent_at));
                 }
-                // Ignore this late reply: another node answers the adjacent reads, possibly from an older or newer state.
+                // Ignore a late reply to resent ordered reads: the new node may answer adjacent reads from a different
+                // state.
                 _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
                     return Ok(());
                 }
@@ -107,29 +113,31 @@ impl Channel {
             return self.complete_batch(at, reply, shared);
         }
         let batch = &mut self.in_flight[at];
-        if !batch.sent_on(link) {
+        if !batch.is_in_flight_on(link) {
             // Ignore the rejection, because it answers an earlier attempt on a connection that the frame no longer uses.
             return Ok(());
         }
         match reply.head.outcome {
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::Waiting;
-                batch.maybe_ran &= !is_planted(PlantedBug::RefusalEndsDoubt);
+                batch.may_have_executed &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= status == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
             Fate::Denied if reply.len() != batch.callers.len() => return Err(ReplyMismatch),
-            Fate::Denied if !batch.maybe_ran || batch.write_id.is_none() => {
-                self.on_denied(at, reply, shared);
+            Fate::Denied if !batch.may_have_executed || batch.session_sequence.is_none() => {
+                self.on_frame_denied(at, reply, shared);
             }
             Fate::SessionExpired => self.on_session_expired(at, shared),
-            status @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.maybe_ran => {
+            status @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull)
+                if !batch.may_have_executed =>
+            {
                 let batch = self.in_flight.remove(at).expect("found above");
                 if reply.is_empty() {
                     fail_batch(batch, Outcome::Rejected(status_to_rejection(status)), shared);
                 } else {
                     if batch.blocks_staged_writes {
-                        self.unstage_writes(shared);
+                        self.reroute_unsent_writes(shared);
                     }
                     let before = shared.unrouted_commands.len();
                     shared.reroute_batch(batch);
@@ -138,7 +146,7 @@ impl Channel {
             }
             status => {
                 batch.state = BatchState::Waiting;
-                batch.maybe_ran |= !is_refusal(status);
+                batch.may_have_executed |= !proves_not_executed(status);
                 self.last_rejection = status_to_rejection(status);
                 self.back_off(shared);
             }
@@ -147,13 +155,13 @@ impl Channel {
     }
 
     /// Handles a frame that was denied and not executed: fails the denied commands and resends the rest.
-    fn on_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut Shared) {
+    fn on_frame_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut SharedState) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
         if batch.atomic {
             return fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
         }
         let mut unrouted = Vec::new();
-        decode_all(&batch.frame, &batch.callers, &mut unrouted);
+        decode_commands(&batch.frame, &batch.callers, &mut unrouted);
         for (command, (row, _)) in unrouted.into_iter().zip(reply.answers()) {
             if row.status == Status::Denied {
                 shared.completions.reject(command.caller.ticket, Rejection::Malformed);
@@ -162,17 +170,18 @@ impl Channel {
             }
         }
         if batch.blocks_staged_writes {
-            self.unstage_writes(shared);
+            self.reroute_unsent_writes(shared);
         }
     }
 
     /// Handles the unrouted commands from index `first` on, which a group rejected for lack of space. A command is
     /// forwarded if `refusal` names another owner for its slot, and fails otherwise.
-    fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
+    fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut SharedState) {
         let (source, reason) = (self.own_index, status_to_rejection(refusal.head.outcome));
         for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
-                let misrouted = Misrouted { command, source, target, blocking_lock: Vec::new() };
+                let misrouted =
+                    MisroutedCommand { command, source, target, blocking_lock: Vec::new() };
                 shared.redirected_commands.push(misrouted);
                 continue;
             }
@@ -186,7 +195,7 @@ impl Channel {
         &mut self,
         at: usize,
         reply: &ReplyView<'_>,
-        shared: &mut Shared,
+        shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         let batch = &self.in_flight[at];
         if reply.len() != batch.callers.len() || batch.atomic && splits_atomic_batch(batch, reply) {
@@ -208,9 +217,9 @@ impl Channel {
             offset = range.end;
             if (is_internal_ticket(caller.ticket) || may_start_transfer(row, value))
                 && let Some(step) =
-                    step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
+                    transfer_step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
             {
-                shared.completions.step_outcomes.push(step);
+                shared.completions.internal_outcomes.push(step);
                 continue;
             }
             complete_command(caller.ticket, evidence, &verdict, row.number, value, range, shared);
@@ -219,7 +228,7 @@ impl Channel {
             self.requeue_unexecuted(&batch, reply, shared);
             if batch.blocks_staged_writes {
                 // Reroute the staged writes too, so that they still execute after the resubmitted commands.
-                self.unstage_writes(shared);
+                self.reroute_unsent_writes(shared);
             }
         }
         shared.recycle_batch(batch.frame, batch.callers);
@@ -227,16 +236,17 @@ impl Channel {
     }
 
     /// Queues the commands of `batch` that had no effect for resubmission.
-    fn requeue_unexecuted(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
+    fn requeue_unexecuted(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut SharedState) {
         let mut unrouted = Vec::new();
-        decode_all(&batch.frame, &batch.callers, &mut unrouted);
+        decode_commands(&batch.frame, &batch.callers, &mut unrouted);
         let (mut rows, mut classifier) = (reply.answers(), AnswerClassifier::new(batch));
         // Once the server misses one script's source, resend later calls with their sources too, to save round trips.
         let mut sent_sources = None;
         for mut command in unrouted {
             // The commands of an atomic batch are retried together, so the last answer represents all of them.
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
-            let Disposition::Resubmit(no_effect) = classifier.classify(row, value, &command.caller)
+            let AnswerVerdict::Resubmit(no_effect) =
+                classifier.classify(row, value, &command.caller)
             else {
                 continue;
             };
@@ -254,9 +264,9 @@ impl Channel {
 
     /// Handles the session expiry of the frame at index `at`. Its commands are retried in a new session, unless an
     /// earlier attempt may have executed, which makes their outcome unknown.
-    fn on_session_expired(&mut self, at: usize, shared: &mut Shared) {
+    fn on_session_expired(&mut self, at: usize, shared: &mut SharedState) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
-        let Some((session, _)) = batch.write_id else {
+        let Some((session, _)) = batch.session_sequence else {
             // Reads have no session, so this reply is invalid and carries no result.
             fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
             return;
@@ -266,7 +276,7 @@ impl Channel {
         if self.session == Session::Open(session) && !must_stay {
             self.forget_session(shared);
         }
-        if batch.maybe_ran && !is_planted(PlantedBug::ExpiryEndsDoubt) {
+        if batch.may_have_executed && !is_planted(PlantedBug::ExpiryEndsDoubt) {
             fail_batch(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
         } else {
             shared.reroute_batch(batch);
@@ -274,7 +284,7 @@ impl Channel {
     }
 
     /// Handles a not-leader reply on `link`. `leader` is the server's leader hint, if it has one.
-    fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut Shared) {
+    fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut SharedState) {
         shared.counters.redirects += 1;
         self.last_rejection = Rejection::NoLeader;
         self.leader_search_start.get_or_insert(shared.now);
@@ -284,8 +294,8 @@ impl Channel {
             return;
         }
         let known = shared.routing.as_ref().is_some_and(|map| map.addresses.contains_key(&leader));
-        if known && leader != self.target {
-            self.target = leader;
+        if known && leader != self.target_node {
+            self.target_node = leader;
             self.failure_count = self.failure_count.saturating_add(1);
             if self.failure_count as usize > self.members.len() {
                 // The leader hints form a loop, so back off until the nodes agree.
@@ -310,7 +320,7 @@ impl Channel {
 
     /// Stops waiting for replies on `link`. Its frames may have executed, and will be resent.
     pub(super) fn abandon_requests(&mut self, link: ConnectionId) {
-        for batch in self.in_flight.iter_mut().filter(|batch| batch.sent_on(link)) {
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_in_flight_on(link)) {
             batch.mark_reply_lost();
         }
         if matches!(self.session, Session::Opening { connection, .. } if connection == link) {
@@ -320,7 +330,7 @@ impl Channel {
 
     /// Handles a closed or unresponsive connection. Its frames have an unknown outcome until some node answers them.
     /// Returns whether this channel used the connection.
-    pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
+    pub(crate) fn on_link_closed(&mut self, link: ConnectionId, shared: &mut SharedState) -> bool {
         self.lanes.mark_failed(link, shared);
         self.reset_probe(link, shared);
         let was_called = self.next_target.take_if(|it| it.1 == link).is_some();
@@ -343,7 +353,7 @@ impl Channel {
     }
 
     /// Switches to the next member after the target has become unreachable.
-    fn fail_over(&mut self, shared: &mut Shared) {
+    fn fail_over(&mut self, shared: &mut SharedState) {
         self.release_target_links(shared);
         self.last_rejection = Rejection::Unreachable;
         self.leader_search_start.get_or_insert(shared.now);
@@ -362,11 +372,11 @@ impl Channel {
 /// Returns whether the reply asks to resend only part of an atomic batch.
 fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
     let is_elsewhere =
-        |(row, _): (Answer, &[u8])| Disposition::from_answer(row, batch).needs_resubmit();
+        |(row, _): (Answer, &[u8])| AnswerVerdict::from_answer(row, batch).needs_resubmit();
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
 }
 
-pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut Shared) {
+pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut SharedState) {
     for (caller, evidence) in batch.callers.iter().zip(batch.command_identities()) {
         shared.completions.fail(caller.ticket, outcome, evidence);
     }
@@ -378,31 +388,33 @@ pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut S
 fn complete_command(
     ticket: u64,
     evidence: Evidence,
-    verdict: &Disposition,
+    verdict: &AnswerVerdict,
     number: i64,
     value: &[u8],
     range: Range<usize>,
-    shared: &mut Shared,
+    shared: &mut SharedState,
 ) {
     match *verdict {
-        Disposition::Applied(effect) => {
+        AnswerVerdict::Applied(effect) => {
             shared.completions.push_applied(ticket, (effect, number), evidence, range);
         }
-        Disposition::Waiting => shared.defer_outcome((ticket, number), evidence, value, range),
-        Disposition::Rejected(rejection) => {
+        AnswerVerdict::Blocked => {
+            shared.defer_blocked_outcome((ticket, number), evidence, value, range);
+        }
+        AnswerVerdict::Rejected(rejection) => {
             shared.completions.fail(ticket, Outcome::Rejected(rejection), evidence);
         }
-        Disposition::Unknown(reason) => {
+        AnswerVerdict::Unknown(reason) => {
             // Clear the log position, because it may be that of the failed retry instead of the execution.
             let evidence = Evidence { place: Place::default(), ..evidence };
             shared.completions.fail(ticket, Outcome::Unknown(reason), evidence);
         }
-        Disposition::Resubmit(_) => {}
+        AnswerVerdict::Resubmit(_) => {}
     }
 }
 
 /// Returns whether this reply status guarantees that the attempt did not execute the frame.
-fn is_refusal(status: Fate) -> bool {
+fn proves_not_executed(status: Fate) -> bool {
     matches!(
         status,
         Fate::NotLeader

@@ -7,31 +7,31 @@ use super::reply::fail_batch;
 use super::{Channel, Session};
 use crate::api::{Doubt, Outcome, Rejection};
 use crate::core::batch::{Batch, BatchState, StagedBatch};
-use crate::core::shared::Shared;
+use crate::core::shared::SharedState;
 
 impl Channel {
     /// Fails timed-out commands, abandons unresponsive nodes and schedules the next wake-up. A connection stays open if
     /// other channels still receive replies on it.
-    pub(crate) fn handle_timeouts(&mut self, shared: &mut Shared) {
+    pub(crate) fn handle_timeouts(&mut self, shared: &mut SharedState) {
         self.fail_overdue(shared);
-        while let Some(link) = self.silent_link(shared) {
-            if shared.is_silent(link) {
-                shared.silent_links.push(link);
+        while let Some(link) = self.unresponsive_link(shared) {
+            if shared.is_link_silent(link) {
+                shared.unresponsive_links.push(link);
             }
-            self.on_closed(link, shared);
+            self.on_link_closed(link, shared);
         }
         self.schedule_wakeup(shared);
     }
 
     /// Restarts the timeouts of the requests on `link` after the group reports that it is busy with long calls.
-    pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &Shared) {
+    pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &SharedState) {
         self.leader_search_start.take_if(|_| self.link == Some(link));
         if let Session::Opening { connection, sent_at, .. } = &mut self.session
             && *connection == link
         {
             *sent_at = shared.now;
         }
-        for batch in self.in_flight.iter_mut().filter(|batch| batch.sent_on(link)) {
+        for batch in self.in_flight.iter_mut().filter(|batch| batch.is_in_flight_on(link)) {
             batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
         }
         if !shared.waits_while_busy {
@@ -50,7 +50,7 @@ impl Channel {
     }
 
     /// Fails timed-out commands and requests a new map, because a group that is down cannot send redirects.
-    fn fail_overdue(&mut self, shared: &mut Shared) {
+    fn fail_overdue(&mut self, shared: &mut SharedState) {
         let now = shared.now;
         let rejection = self.last_rejection;
         let mut at = 0;
@@ -84,12 +84,12 @@ impl Channel {
     }
 
     /// Returns a connection on which a frame has gone unanswered for too long, if any.
-    fn silent_link(&self, shared: &Shared) -> Option<ConnectionId> {
+    fn unresponsive_link(&self, shared: &SharedState) -> Option<ConnectionId> {
         let timeout = shared.options.request_timeout;
         self.sent_requests().find(|&(_, at)| at + timeout <= shared.now).map(|(link, _)| link)
     }
 
-    fn schedule_wakeup(&self, shared: &mut Shared) {
+    fn schedule_wakeup(&self, shared: &mut SharedState) {
         let timeout = shared.options.request_timeout;
         if let Session::Opening { sent_at, .. } = self.session {
             shared.schedule_wakeup(sent_at + timeout);
@@ -107,7 +107,7 @@ impl Channel {
 
     /// Fails all outstanding commands and closes the session. Returns the ID and connection of the close request, if
     /// one was sent.
-    pub(crate) fn shut_down(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
+    pub(crate) fn shut_down(&mut self, shared: &mut SharedState) -> Option<(u64, ConnectionId)> {
         for batch in std::mem::take(&mut self.in_flight) {
             let outcome = abandoned_outcome(&batch, Rejection::Closed, Doubt::Closed);
             fail_batch(batch, outcome, shared);
@@ -119,14 +119,14 @@ impl Channel {
     }
 
     /// Rejects the unsent writes that are waiting for a session, with the latest failure reason.
-    pub(super) fn reject_staged_writes(&mut self, shared: &mut Shared) {
+    pub(super) fn reject_staged_writes(&mut self, shared: &mut SharedState) {
         for staged in std::mem::take(&mut self.staged_writes) {
             reject_staged(staged, self.last_rejection, shared);
         }
         self.next_sequence = Sequence(1);
     }
 
-    fn close_session(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
+    fn close_session(&mut self, shared: &mut SharedState) -> Option<(u64, ConnectionId)> {
         let Session::Open(session) = self.session else { return None };
         let link = self.link.filter(|&link| shared.is_ready(link))?;
         self.session = Session::Closed;
@@ -139,16 +139,16 @@ impl Channel {
 /// Returns the outcome to report for a frame when the client stops waiting for its reply.
 fn abandoned_outcome(batch: &Batch, rejection: Rejection, doubt: Doubt) -> Outcome<'static> {
     let sent = matches!(batch.state, BatchState::Sent { .. });
-    match batch.write_id {
-        Some(_) if sent || batch.maybe_ran => Outcome::Unknown(doubt),
+    match batch.session_sequence {
+        Some(_) if sent || batch.may_have_executed => Outcome::Unknown(doubt),
         None if sent && rejection != Rejection::Closed => Outcome::Rejected(Rejection::TimedOut),
         _ => Outcome::Rejected(rejection),
     }
 }
 
-fn reject_staged(staged: StagedBatch, rejection: Rejection, shared: &mut Shared) {
+fn reject_staged(staged: StagedBatch, rejection: Rejection, shared: &mut SharedState) {
     for caller in &staged.callers {
         shared.completions.reject(caller.ticket, rejection);
     }
-    shared.recycle_staged(staged);
+    shared.recycle_staged_batch(staged);
 }

@@ -4,26 +4,26 @@
 use sunstar_base::stage::{CROWDED, Handle};
 use sunstar_wire::client::{Answer, OperationKind, Status};
 
-use super::classifier::Disposition;
+use super::classifier::AnswerVerdict;
 use crate::api::{Applied, Effect, Evidence, Outcome};
-use crate::core::batch::{Batch, decode_all};
+use crate::core::batch::{Batch, decode_commands};
 use crate::core::completions::{InternalOutcome, is_internal_ticket};
-use crate::core::unrouted::Unrouted;
+use crate::core::unrouted::UnroutedCommand;
 
-/// Returns whether an answer may start a chunked transfer, depending on the kind of command.
+/// Returns whether an answer may mean that the reply did not fit in a frame. The command's kind then decides.
 #[inline]
 pub(super) fn may_start_transfer(row: Answer, value: &[u8]) -> bool {
     row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
 }
 
-/// Converts the answer to the command at index `at` into a transfer step's outcome, if it is one. `commands` caches the
+/// Returns the outcome of the command at index `at` if its answer belongs to a chunked transfer. `commands` caches the
 /// decoded commands of `batch`.
 #[cold]
-pub(super) fn step_outcome(
+pub(super) fn transfer_step_outcome(
     batch: &Batch,
-    commands: &mut Vec<Unrouted>,
+    commands: &mut Vec<UnroutedCommand>,
     at: usize,
-    verdict: &Disposition,
+    verdict: &AnswerVerdict,
     row: Answer,
     value: &[u8],
     evidence: Evidence,
@@ -33,9 +33,9 @@ pub(super) fn step_outcome(
         Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
     };
     let outcome = match *verdict {
-        Disposition::Applied(effect) => applied(effect),
-        Disposition::Waiting if is_internal_ticket(ticket) => applied(Effect::Done),
-        Disposition::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
+        AnswerVerdict::Applied(effect) => applied(effect),
+        AnswerVerdict::Blocked if is_internal_ticket(ticket) => applied(Effect::Done),
+        AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
         _ => return None,
     };
     let step = InternalOutcome { ticket, outcome, evidence, value: value.to_vec(), command: None };
@@ -43,7 +43,7 @@ pub(super) fn step_outcome(
         return Some(step);
     }
     if commands.is_empty() {
-        decode_all(&batch.frame, &batch.callers, commands);
+        decode_commands(&batch.frame, &batch.callers, commands);
     }
     let command = commands.get(at)?;
     let is_long = match command.kind() {

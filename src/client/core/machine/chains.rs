@@ -11,7 +11,7 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::Rejection;
-use crate::core::unrouted::{Caller, Parked, Unrouted};
+use crate::core::unrouted::{Caller, Parked, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
 #[doc(hidden)]
@@ -20,15 +20,16 @@ impl Core {
     /// `Options::in_order`.
     #[inline]
     pub const fn chain(&mut self, follows: bool) {
-        self.is_chaining = follows;
+        self.chains_commands = follows;
     }
 
-    /// Breaks the command sequence: if the next command must directly follow its predecessor, it is parked, not sent.
+    /// Ends the current run of ordered commands. If the next command must be sent directly after the previous one, it
+    /// is held back until the caller resumes it.
     pub const fn break_chain(&mut self) {
         self.last_submit_order += 1;
     }
 
-    /// Sets whether chained writes are flagged on the wire. Groups accept the flag from cluster version 5.
+    /// Sets whether frames flag writes that may run only directly after the previous one. Needs cluster version 5.
     pub const fn mark_chains(&mut self, marks: bool) {
         self.shared.flags_chained_writes = marks;
     }
@@ -39,14 +40,14 @@ impl Core {
         self.parked_commands.pop_front()
     }
 
-    /// Resubmits a parked command with a new deadline.
+    /// Resubmits, with a new deadline, a command that was held back to preserve order.
     pub fn resume(&mut self, now: Time, Parked(stray): &Parked) {
         self.shared.advance_clock(now);
         let caller = self.chained_caller(stray.caller.ticket, stray.kind());
         self.route(stray.slot(), &stray.fields(), caller);
     }
 
-    /// Completes a parked command as rejected for `reason`.
+    /// Rejects, for `reason`, a command that was held back to preserve order.
     pub fn reject_parked(&mut self, Parked(stray): &Parked, reason: Rejection) {
         self.reject_all(std::slice::from_ref(stray), reason);
     }
@@ -55,16 +56,18 @@ impl Core {
 impl Core {
     #[inline]
     pub(super) fn chained_caller(&mut self, ticket: u64, kind: OperationKind) -> Caller {
-        let (follows_previous, is_redis_command) = (self.is_chaining, kind == OperationKind::Call);
+        let (follows_previous, is_redis_command) =
+            (self.chains_commands, kind == OperationKind::Call);
         Caller { follows_previous, is_redis_command, ..self.new_caller(ticket) }
     }
 
     #[inline]
     pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         let channel = self.channel_of(slot).map(|position| &mut self.channels[position]);
-        if !channel.is_some_and(|channel| channel.try_stage_chained(command, caller, &self.shared))
+        if !channel
+            .is_some_and(|channel| channel.try_enqueue_chained(command, caller, &self.shared))
         {
-            self.parked_commands.push_back(Parked(Unrouted::new(&[*command], caller)));
+            self.parked_commands.push_back(Parked(UnroutedCommand::new(&[*command], caller)));
         }
     }
 }

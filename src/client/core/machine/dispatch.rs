@@ -18,8 +18,8 @@ use super::Core;
 use crate::api::Rejection;
 use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::redirects::{Redirect, take_expired};
-use crate::core::shared::Misrouted;
-use crate::core::unrouted::{Caller, Unrouted};
+use crate::core::shared::MisroutedCommand;
+use crate::core::unrouted::{Caller, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
 /// The upper bound on the remaining timeout that a retry requires. It exceeds a round trip to most clusters.
@@ -31,34 +31,35 @@ impl Core {
     pub(super) fn route(&mut self, slot: Slot, commands: &[WireFields<'_>], caller: Caller) {
         if caller.follows_previous
             && !(is_planted(PlantedBug::PipelinePassesHold)
-                && (self.redirects.has_paused_commands() || !self.waiters.is_empty()))
+                && (self.redirects.has_paused_commands() || !self.lock_waiters.is_empty()))
         {
             self.chain_or_park(slot, &commands[0], caller);
-        } else if !self.waiters.is_empty()
-            && let Some(entry_id) = self.waiters.find_by_stream(caller.order_stream, slot)
+        } else if !self.lock_waiters.is_empty()
+            && let Some(entry_id) = self.lock_waiters.find_by_stream(caller.order_stream, slot)
             && !bypasses_locks(&commands[0])
             && !is_planted(PlantedBug::PipelinePassesHold)
         {
-            self.waiters.add_command(entry_id, Unrouted::new(commands, caller));
+            self.lock_waiters.add_command(entry_id, UnroutedCommand::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
-            self.await_map(Unrouted::new(commands, caller));
+            self.await_map(UnroutedCommand::new(commands, caller));
         } else if self.redirects.is_paused(slot, self.shared.now)
             && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
         {
-            if caller.deadline <= self.shared.now + self.retry_margin() {
-                return self.reject(&Unrouted::new(commands, caller), Rejection::SlotMoving);
+            if caller.deadline <= self.shared.now + self.min_time_to_retry() {
+                return self.reject(&UnroutedCommand::new(commands, caller), Rejection::SlotMoving);
             }
-            let resume_at = self.redirects.pause_command(slot, Unrouted::new(commands, caller));
+            let resume_at =
+                self.redirects.pause_command(slot, UnroutedCommand::new(commands, caller));
             self.shared.schedule_wakeup(resume_at.min(caller.deadline));
         } else if let Some(position) = self.channel_of(slot) {
             self.channels[position].stage(commands, caller, &mut self.shared);
             self.mark_dirty(position);
         } else {
-            self.await_map(Unrouted::new(commands, caller));
+            self.await_map(UnroutedCommand::new(commands, caller));
         }
     }
 
-    /// Routes a newly submitted command. Transaction steps bypass a slot's pause, because they release its locks.
+    /// Routes a new command. Two-phase commit requests skip a slot's back-off, because they release its locks.
     #[inline]
     pub(super) fn route_new(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         if self.redirects.has_paused_commands()
@@ -71,7 +72,7 @@ impl Core {
         self.route(slot, slice::from_ref(command), caller);
     }
 
-    /// Routes the commands that channels have returned, and those whose redirect pause has ended.
+    /// Routes the commands that are waiting to be rerouted, including those whose back-off after a redirect has ended.
     pub(super) fn route_pending(&mut self) {
         let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted_commands);
         if let Some(time) = resume_at {
@@ -92,7 +93,7 @@ impl Core {
     /// newer map has already changed the slot's target.
     pub(super) fn forward_redirected(&mut self) {
         let redirected = std::mem::take(&mut self.shared.redirected_commands);
-        for Misrouted { command, source, target, blocking_lock } in redirected {
+        for MisroutedCommand { command, source, target, blocking_lock } in redirected {
             let slot = command.slot();
             self.shared.counters.rerouted += command.len() as u64;
             if !blocking_lock.is_empty() {
@@ -100,7 +101,11 @@ impl Core {
             } else if self.channel_of(slot) != Some(source) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target) = self.channel_of_group(target) {
-                let redirect = Redirect { source, target, owner: self.mapped_channel(slot) };
+                let redirect = Redirect {
+                    source_channel: source,
+                    target_channel: target,
+                    map_owner: self.mapped_channel(slot),
+                };
                 self.shared.map_stale |=
                     self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
                 self.shared.unrouted_commands.push(command);
@@ -140,7 +145,7 @@ impl Core {
         self.clear_redirects();
         let mut unrouted = std::mem::take(&mut self.shared.unrouted_commands);
         unrouted.append(&mut self.awaiting_map);
-        let waiters = std::mem::take(&mut self.waiters).entries.into_values();
+        let waiters = std::mem::take(&mut self.lock_waiters).entries.into_values();
         unrouted.extend(waiters.flat_map(|it| it.commands));
         self.reject_all(&unrouted, Rejection::Closed);
     }
@@ -167,7 +172,7 @@ impl Core {
         self.channels[position].is_in_map().then_some(position)
     }
 
-    fn await_map(&mut self, command: Unrouted) {
+    fn await_map(&mut self, command: UnroutedCommand) {
         self.shared.map_stale = true;
         self.shared.schedule_wakeup(command.caller.deadline);
         if self.shared.options.in_order {
@@ -178,17 +183,17 @@ impl Core {
 
     /// Returns the time that a command must have left to retry a migrating slot. Timing out in flight would turn a
     /// definite rejection into an unknown outcome.
-    pub(super) fn retry_margin(&self) -> Micros {
+    pub(super) fn min_time_to_retry(&self) -> Micros {
         RETRY_TIME_MARGIN_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
     }
 
-    pub(super) fn reject_all(&mut self, unrouted: &[Unrouted], reason: Rejection) {
+    pub(super) fn reject_all(&mut self, unrouted: &[UnroutedCommand], reason: Rejection) {
         for command in unrouted {
             self.reject(command, reason);
         }
     }
 
-    fn reject(&mut self, command: &Unrouted, reason: Rejection) {
+    fn reject(&mut self, command: &UnroutedCommand, reason: Rejection) {
         for caller in command.callers() {
             self.shared.completions.reject(caller.ticket, reason);
         }

@@ -8,7 +8,7 @@ use crate::core::map_fetch::MapFetch;
 
 impl Core {
     /// Handles a completed handshake with `end`, on a node with `smp` cores, and wakes the waiting channels.
-    pub(super) fn on_ready(
+    pub(super) fn on_link_ready(
         &mut self,
         connection: ConnectionId,
         end: PeerCore,
@@ -27,7 +27,7 @@ impl Core {
             return Ok(());
         }
         self.reset_idle_timer(connection);
-        self.notify_channels(|channel, shared| channel.on_ready(connection, shared));
+        self.notify_channels(|channel, shared| channel.on_link_ready(connection, shared));
         Ok(())
     }
 
@@ -42,7 +42,7 @@ impl Core {
 
     /// Closes the connections that any channel has found unresponsive.
     pub(super) fn abort_silent_links(&mut self) {
-        for connection in std::mem::take(&mut self.shared.silent_links) {
+        for connection in std::mem::take(&mut self.shared.unresponsive_links) {
             self.abort_link(connection);
         }
     }
@@ -50,16 +50,16 @@ impl Core {
     /// Notifies the users of a lost connection, so that they resend their requests elsewhere.
     pub(super) fn on_link_lost(&mut self, connection: ConnectionId, purpose: LinkPurpose) {
         if purpose == LinkPurpose::MapFetch {
-            return self.map_fetch.on_closed(connection, &mut self.shared);
+            return self.map_fetch.on_link_closed(connection, &mut self.shared);
         }
         self.pending_closes.retain(|_, on| *on != connection);
-        self.notify_channels(|channel, shared| channel.on_closed(connection, shared));
+        self.notify_channels(|channel, shared| channel.on_link_closed(connection, shared));
     }
 
     /// Closes connections whose handshake or map request has timed out, and idle connections.
     pub(super) fn expire_links(&mut self) {
         let now = self.shared.now;
-        let unused = || self.shared.links.iter().filter(|(_, link)| !link.is_used());
+        let unused = || self.shared.links.iter().filter(|(_, link)| !link.is_used_by_channel());
         let expired = unused().filter(|(_, link)| link.deadline <= now);
         let expired: Vec<_> = expired.map(|(&id, link)| (id, link.phase, link.purpose)).collect();
         if let Some(time) = unused().map(|(_, link)| link.deadline).filter(|&it| it > now).min() {

@@ -10,7 +10,7 @@ use sunstar_wire::frame::trusted_frames;
 
 use super::{BadFrame, Core};
 use crate::core::link::{FrameRef, LinkPurpose};
-use crate::core::relay::Relay;
+use crate::core::relay::RelayRoute;
 
 #[doc(hidden)]
 impl Core {
@@ -21,7 +21,7 @@ impl Core {
 
     /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores; `None` lifts the limit.
     pub fn limit_links(&mut self, gateway: Option<PeerCore>, smp: u16) {
-        let relay = gateway.map(|it| Relay::for_gateway(it, smp));
+        let relay = gateway.map(|it| RelayRoute::for_gateway(it, smp));
         if std::mem::replace(&mut self.shared.relay, relay) != relay {
             for channel in &mut self.channels {
                 channel.release_surplus_link(&mut self.shared);
@@ -40,9 +40,9 @@ impl Core {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         link.last_received_at = self.shared.now;
         link.frame_refs = Some(Vec::new());
-        // Treat the connection as reaching the group's own core, because the reactor forwards each frame there.
+        // Treat the local connection as reaching the core that hosts the group, as the reactor forwards frames there.
         let end = PeerCore { node, core: ShardMap::home_core(link.group, smp) };
-        if self.on_ready(connection, end, smp).is_err() {
+        if self.on_link_ready(connection, end, smp).is_err() {
             self.abort_link(connection);
         }
     }
@@ -60,7 +60,9 @@ impl Core {
         leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
         is_up: &dyn Fn(NodeId) -> bool,
     ) {
-        self.notify_channels(|it, shared| it.on_local_hint(leader_of(it.group), is_up, shared));
+        self.notify_channels(|it, shared| {
+            it.on_local_leader_hint(leader_of(it.group), is_up, shared)
+        });
     }
 
     /// Passes each outgoing frame to `receive`, in order. Replaces `unsent` and `handle_sent` on local connections.
@@ -100,7 +102,7 @@ impl Core {
                 result
             }
             (LinkPurpose::Commands(_), LocalReply::Map(view)) => {
-                self.on_leaders(connection, &view);
+                self.update_lane_leaders(connection, &view);
                 Ok(())
             }
             (LinkPurpose::MapFetch, LocalReply::Answers(_)) => Err(BadFrame),

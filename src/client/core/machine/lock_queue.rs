@@ -7,48 +7,48 @@
 //! ```
 
 use sunstar_base::{Micros, Slot};
-use sunstar_txn::locks::{FREE, LockOp, OVERDUE_PREFIX, WAITING_PREFIX};
+use sunstar_txn::locks::{FREE, LEASE_OVERDUE_PREFIX, LockOp, WAITING_PREFIX};
 
 use super::Core;
 use crate::api::collections::renewal_delay;
 use crate::api::{Outcome, Rejection};
 use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
-use crate::core::lock_waiters::{GrantedEntry, LockWaiter};
-use crate::core::shared::Misrouted;
-use crate::core::unrouted::Unrouted;
+use crate::core::lock_waiters::{GrantedLockWait, LockWaiter};
+use crate::core::shared::MisroutedCommand;
+use crate::core::unrouted::UnroutedCommand;
 
 impl Core {
-    /// Sets whether subsequent commands share one ordered stream or each get their own. By default, with
-    /// `Options::in_order`, the commands between two polls share one.
+    /// Sets whether subsequent commands keep their order within a slot even if one waits for a lock. By default, with
+    /// `Options::in_order`, the commands submitted between two polls do.
     #[doc(hidden)]
     #[inline]
     pub const fn share_stream(&mut self, is_shared: bool) {
-        (self.last_order_stream, self.shares_order_stream) =
+        (self.last_order_stream, self.keeps_command_order) =
             (self.last_order_stream + 1, is_shared);
     }
 
     /// Adds a command that hit a lock to the matching lock queue entry, creating the entry if necessary.
-    pub(super) fn wait_for_lock(&mut self, command: Unrouted, wanted: Vec<u8>) {
+    pub(super) fn wait_for_lock(&mut self, command: UnroutedCommand, wanted: Vec<u8>) {
         let (stream, wanted) = (command.caller.order_stream, (command.slot(), wanted));
-        let by_stream = self.waiters.find_by_stream(stream, wanted.0);
-        let known = by_stream.or_else(|| self.waiters.find_by_lock(&wanted));
+        let by_stream = self.lock_waiters.find_by_stream(stream, wanted.0);
+        let known = by_stream.or_else(|| self.lock_waiters.find_by_lock(&wanted));
         let id = known.unwrap_or_else(|| {
             self.transfers.last_ticket += 1;
-            // Mix in the time, because clients may share a random seed.
+            // Mix the time into the random queue entry ID, because clients may share a random seed.
             let name = (self.shared.random.u64(..) ^ self.shared.now.0).to_le_bytes();
-            self.waiters.insert(self.transfers.last_ticket, name, wanted);
+            self.lock_waiters.insert(self.transfers.last_ticket, name, wanted);
             self.send_queue_request(self.transfers.last_ticket);
             self.transfers.last_ticket
         });
         self.shared.schedule_wakeup(command.caller.deadline);
-        self.waiters.add_command(id, command);
+        self.lock_waiters.add_command(id, command);
     }
 
     fn send_queue_request(&mut self, id: u64) {
-        let entry = self.waiters.entries.get_mut(&id).expect("it is open");
+        let entry = self.lock_waiters.entries.get_mut(&id).expect("it is open");
         entry.renew_at = None;
         let (slot, call) = (entry.slot, LockOp::Enqueue.encode(&[&entry.id, &entry.lock]));
-        self.send_step(id, slot, false, &call);
+        self.send_internal_call(id, slot, false, &call);
     }
 
     pub(super) fn on_queue_reply(&mut self, step: &InternalOutcome) {
@@ -57,9 +57,9 @@ impl Core {
             _ if value == FREE => self.wake_lock_waiters(*id),
             Outcome::Applied(applied) if value.starts_with(WAITING_PREFIX) => {
                 let renew_at = self.shared.now + renewal_delay(value);
-                self.waiters.set_token(*id, applied.number, renew_at);
+                self.lock_waiters.set_token(*id, applied.number, renew_at);
                 self.shared.schedule_wakeup(renew_at);
-                if !value.starts_with(OVERDUE_PREFIX) {
+                if !value.starts_with(LEASE_OVERDUE_PREFIX) {
                     self.extend_deadlines(*id);
                 }
             }
@@ -67,10 +67,10 @@ impl Core {
         }
     }
 
-    /// Extends the waiters' deadlines while the lock holder is active, if the client waits for busy groups.
+    /// Extends the deadlines of commands whose awaited lock has an active holder, if `waits_while_busy` is set.
     fn extend_deadlines(&mut self, id: u64) {
         let deadline = self.shared.now + Micros(self.shared.options.operation_timeout.0 / 2);
-        let entry = self.waiters.entries.get_mut(&id).filter(|_| self.shared.waits_while_busy);
+        let entry = self.lock_waiters.entries.get_mut(&id).filter(|_| self.shared.waits_while_busy);
         for command in entry.into_iter().flat_map(|it| &mut it.commands) {
             command.caller.deadline = deadline.max(command.caller.deadline);
         }
@@ -78,13 +78,13 @@ impl Core {
 
     pub(super) fn wake_lock_waiters(&mut self, id: u64) {
         self.extend_deadlines(id);
-        let LockWaiter { id: name, slot, mut commands, .. } = self.waiters.remove_entry(id);
-        let last_call = self.shared.now + self.retry_margin();
+        let LockWaiter { id: name, slot, mut commands, .. } = self.lock_waiters.remove_entry(id);
+        let last_call = self.shared.now + self.min_time_to_retry();
         let expired: Vec<_> =
             commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
         self.reject_all(&expired, Rejection::SlotMoving);
         match commands.last() {
-            Some(last) => self.waiters.granted_entries.push(GrantedEntry {
+            Some(last) => self.lock_waiters.granted_entries.push(GrantedLockWait {
                 server_entry_id: name,
                 slot,
                 ticket: last.caller.ticket,
@@ -96,22 +96,23 @@ impl Core {
 
     /// Falls back to retrying with back-off when the group cannot queue the commands, as when its disks are full.
     fn fall_back_to_polling(&mut self, id: u64) {
-        let LockWaiter { slot, commands, .. } = self.waiters.remove_entry(id);
+        let LockWaiter { slot, commands, .. } = self.lock_waiters.remove_entry(id);
         let Some(source) = self.channel_of(slot) else {
             return self.shared.unrouted_commands.extend(commands);
         };
         let target = self.channels[source].group;
-        let refused = |command| Misrouted { command, source, target, blocking_lock: Vec::new() };
+        let refused =
+            |command| MisroutedCommand { command, source, target, blocking_lock: Vec::new() };
         self.shared.redirected_commands.extend(commands.into_iter().map(refused));
         self.forward_redirected();
     }
 
-    /// Leaves the lock queues whose resent commands were answered. No command may be awaiting routing.
+    /// Leaves each lock queue once the commands that waited in it are answered. No command may be awaiting routing.
     pub(super) fn leave_finished_queues(&mut self) {
-        for entry in std::mem::take(&mut self.waiters.granted_entries) {
+        for entry in std::mem::take(&mut self.lock_waiters.granted_entries) {
             let channel = self.channel_of(entry.slot);
             if channel.is_some_and(|it| self.channels[it].has_command(entry.ticket)) {
-                self.waiters.granted_entries.push(entry);
+                self.lock_waiters.granted_entries.push(entry);
             } else {
                 self.leave_queue(entry.server_entry_id, entry.slot);
             }
@@ -119,15 +120,15 @@ impl Core {
     }
 
     fn leave_queue(&mut self, name: [u8; 8], slot: Slot) {
-        self.send_step(IGNORED_TICKET, slot, false, &LockOp::LeaveQueue.encode(&[&name]));
+        self.send_internal_call(IGNORED_TICKET, slot, false, &LockOp::LeaveQueue.encode(&[&name]));
     }
 
     /// Rejects commands that timed out in a lock queue, and renews the remaining queue entries.
     pub(super) fn expire_lock_waiters(&mut self) {
-        let expired = self.waiters.take_expired(self.shared.now);
+        let expired = self.lock_waiters.take_expired(self.shared.now);
         self.reject_all(&expired, Rejection::SlotMoving);
-        for id in self.waiters.entries.keys().copied().collect::<Vec<_>>() {
-            let LockWaiter { commands, renew_at, .. } = &self.waiters.entries[&id];
+        for id in self.lock_waiters.entries.keys().copied().collect::<Vec<_>>() {
+            let LockWaiter { commands, renew_at, .. } = &self.lock_waiters.entries[&id];
             let Some(deadline) = commands.iter().map(|it| it.caller.deadline).min() else {
                 self.wake_lock_waiters(id);
                 continue;

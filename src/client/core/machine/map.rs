@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Updates the leaders of multi-lane groups from a map received on a command connection.
-    pub(super) fn on_leaders(&mut self, connection: ConnectionId, view: &ClusterView) {
+    pub(super) fn update_lane_leaders(&mut self, connection: ConnectionId, view: &ClusterView) {
         self.shared.record_map_rtt(connection);
         let is_fetching = !self.transfers.active.is_empty();
         for group in &view.groups {
@@ -44,7 +44,7 @@ impl Core {
                 // Servers of an earlier release leave `other_leaders` empty while they know only one leader.
                 let (first, others) = ([group.leader], &group.other_leaders[..]);
                 let leaders = (group.leader, if others.is_empty() { &first[..] } else { others });
-                self.channels[position].on_leaders(leaders, is_fetching, &mut self.shared);
+                self.channels[position].update_lane_leaders(leaders, is_fetching, &mut self.shared);
                 self.mark_dirty(position);
             }
         }

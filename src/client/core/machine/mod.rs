@@ -28,16 +28,16 @@ use super::link::{LinkPhase, LinkPurpose};
 use super::lock_waiters::LockWaiters;
 use super::map_fetch::MapFetch;
 use super::redirects::SlotRedirects;
-use super::shared::{Counters, Shared};
-use super::transfer::Transfers;
-use super::unrouted::{Caller, Parked, Unrouted};
+use super::shared::{Counters, SharedState};
+use super::transfer::ChunkedTransfers;
+use super::unrouted::{Caller, Parked, UnroutedCommand};
 use super::wire_fields::{Tail, WireFields, check_batch};
 use crate::api::{Command, CommandError, Completion, Credentials, Options, Rejection};
 
 /// One client: its routing, its sessions, its outstanding commands.
 #[derive(Debug)]
 pub struct Core {
-    shared: Shared,
+    shared: SharedState,
     credentials: Option<Credentials>,
     /// The cluster that every connection must reach. Zero until the caller or the first map names one.
     cluster: ClusterId,
@@ -53,21 +53,21 @@ pub struct Core {
     map_fetch: MapFetch,
     /// The per-slot redirects that override the shard map.
     redirects: SlotRedirects,
-    waiters: LockWaiters,
-    /// The script notifications received in replies. `None` unless the caller has asked for them.
+    lock_waiters: LockWaiters,
+    /// The groups' notifications about scripts (`schema/scripts.md`), taken from replies. `None` unless requested.
     script_notifications: Option<Vec<u8>>,
     /// Commands whose slots have no known group: they wait for a map.
-    awaiting_map: Vec<Unrouted>,
+    awaiting_map: Vec<UnroutedCommand>,
     /// With `Options::in_order`, the slots in `awaiting_map`. New commands for them also wait, to preserve order.
     unmapped_slots: BTreeSet<Slot>,
-    transfers: Transfers,
+    transfers: ChunkedTransfers,
     last_submit_order: u64,
-    /// The most recently assigned `Caller::order_stream`, and whether new commands share it.
+    /// The ID of the newest ordered command sequence (`Caller::order_stream`), and whether new commands join it.
     last_order_stream: u64,
-    shares_order_stream: bool,
+    keeps_command_order: bool,
     /// Whether each new command must be sent directly after the previous one, in the same frame.
-    is_chaining: bool,
-    /// Commands that could not be sent directly after their predecessor, until `take_parked` collects them.
+    chains_commands: bool,
+    /// Commands held back because they could not directly follow the previous command. `take_parked` collects them.
     parked_commands: VecDeque<Parked>,
     /// Set by `shut_down`. New commands are rejected.
     closing: bool,
@@ -82,12 +82,12 @@ impl Core {
     /// If `seeds` is empty.
     pub fn new(seeds: &[String], options: Options) -> Self {
         assert!(!seeds.is_empty(), "a client needs an address to begin with");
-        let mut shared = Shared::new(options);
+        let mut shared = SharedState::new(options);
         let map_fetch = MapFetch::new(seeds, &mut shared.random);
         Self {
-            shares_order_stream: shared.options.in_order,
+            keeps_command_order: shared.options.in_order,
             last_order_stream: 0,
-            waiters: LockWaiters::default(),
+            lock_waiters: LockWaiters::default(),
             script_notifications: None,
             shared,
             credentials: None,
@@ -101,9 +101,9 @@ impl Core {
             redirects: SlotRedirects::default(),
             awaiting_map: Vec::new(),
             unmapped_slots: BTreeSet::new(),
-            transfers: Transfers::default(),
+            transfers: ChunkedTransfers::default(),
             last_submit_order: 0,
-            is_chaining: false,
+            chains_commands: false,
             parked_commands: VecDeque::new(),
             closing: false,
             pending_closes: VecMap::new(),
@@ -196,7 +196,7 @@ impl Core {
         self.shared.advance_clock(now);
         let caller = self.new_caller(ticket);
         if self.closing {
-            self.reject_all(&[Unrouted::new(commands, caller)], Rejection::Closed);
+            self.reject_all(&[UnroutedCommand::new(commands, caller)], Rejection::Closed);
         } else {
             self.submit_in_order(commands, caller);
         }
@@ -352,7 +352,7 @@ impl Core {
         self.transfers.last_chunked_write = None;
         self.last_order_stream += 1;
         let is_idle = self.shared.actions.is_empty()
-            && self.shared.completions.step_outcomes.is_empty()
+            && self.shared.completions.internal_outcomes.is_empty()
             && self.dirty_channels.is_empty()
             && self.shared.unrouted_commands.is_empty()
             && !self.shared.map_stale
@@ -376,7 +376,7 @@ impl Core {
     /// Returns the next completion, if any. Its value is valid until the next call.
     #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
-        self.shared.scripts.release(self.shared.completions.next_ticket()?);
+        self.shared.scripts.release_for_ticket(self.shared.completions.next_ticket()?);
         self.shared.completions.take()
     }
 
@@ -405,7 +405,7 @@ impl Core {
     #[doc(hidden)]
     pub fn take_unsent(&mut self, connection: ConnectionId) -> Vec<u8> {
         let Some(link) = self.shared.links.get_mut(&connection) else { return Vec::new() };
-        link.output.drain(..std::mem::take(&mut link.written));
+        link.output.drain(..std::mem::take(&mut link.written_bytes));
         std::mem::take(&mut link.output)
     }
 
@@ -430,7 +430,7 @@ impl Core {
     fn new_caller(&mut self, ticket: u64) -> Caller {
         self.last_submit_order += u64::from(self.shared.options.in_order);
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        self.last_order_stream += u64::from(!self.shares_order_stream);
+        self.last_order_stream += u64::from(!self.keeps_command_order);
         Caller {
             ticket,
             deadline,
@@ -451,7 +451,7 @@ impl Core {
     }
 
     /// Calls `notify` on every channel, and marks the channel dirty if `notify` returns true.
-    fn notify_channels(&mut self, notify: impl Fn(&mut Channel, &mut Shared) -> bool) {
+    fn notify_channels(&mut self, notify: impl Fn(&mut Channel, &mut SharedState) -> bool) {
         for position in 0..self.channels.len() {
             if notify(&mut self.channels[position], &mut self.shared) {
                 self.mark_dirty(position);
@@ -517,13 +517,16 @@ impl Core {
                     return Err(BadFrame);
                 }
                 let peer = PeerCore { node: hello.node, core: hello.core };
-                self.on_ready(connection, peer, hello.smp)
+                self.on_link_ready(connection, peer, hello.smp)
             }
             (LinkPhase::Ready, LinkPurpose::MapFetch) if frame.kind == FrameKind::MapReply => {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
             }
             (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
-                self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1);
+                self.update_lane_leaders(
+                    connection,
+                    &parse_map_reply(frame).map_err(|_| BadFrame)?.1,
+                );
                 Ok(())
             }
             (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::Reply => {
@@ -554,8 +557,8 @@ impl Core {
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
-                let Shared { blocked_calls, completions, .. } = &mut self.shared;
-                match self.waiters.find_by_token(row.number) {
+                let SharedState { blocked_calls, completions, .. } = &mut self.shared;
+                match self.lock_waiters.find_by_token(row.number) {
                     Some(entry_id) => self.wake_lock_waiters(entry_id),
                     None => blocked_calls.complete_served(row.number, value, completions),
                 }

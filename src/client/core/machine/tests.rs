@@ -43,7 +43,7 @@ struct NetFaults {
 
 /// An owned copy of a command's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Saved {
+enum OwnedOutcome {
     Applied { effect: Effect, number: i64, value: Vec<u8>, log_position: Place },
     Rejected(Rejection),
     Unknown(Doubt),
@@ -56,14 +56,14 @@ struct World {
     random: fastrand::Rng,
     now: Time,
     queue: BTreeMap<(Time, u64), Event>,
-    next_event: u64,
+    next_event_id: u64,
     /// The latest arrival time per connection and direction, which keeps each stream in order.
     last_arrival_times: BTreeMap<(ConnectionId, bool), Time>,
     blackholed: BTreeSet<ConnectionId>,
     address_delays: BTreeMap<String, Micros>,
     link_delays: BTreeMap<ConnectionId, Micros>,
     replies_since_loss: u64,
-    outcomes: BTreeMap<u64, Saved>,
+    outcomes: BTreeMap<u64, OwnedOutcome>,
 }
 
 impl World {
@@ -76,7 +76,7 @@ impl World {
             random: fastrand::Rng::with_seed(seed ^ 0xABCD),
             now: Time(0),
             queue: BTreeMap::new(),
-            next_event: 0,
+            next_event_id: 0,
             last_arrival_times: BTreeMap::new(),
             blackholed: BTreeSet::new(),
             address_delays: BTreeMap::new(),
@@ -142,8 +142,8 @@ impl World {
         let arrival = self.last_arrival_times.entry((connection, to_server)).or_default();
         let delay = self.link_delays.get(&connection).copied().unwrap_or_default();
         *arrival = (*arrival).max(self.now + delay + Micros(self.random.u64(50..2_000)));
-        self.queue.insert((*arrival, self.next_event), event);
-        self.next_event += 1;
+        self.queue.insert((*arrival, self.next_event_id), event);
+        self.next_event_id += 1;
     }
 
     fn perform_actions(&mut self) {
@@ -166,10 +166,15 @@ impl World {
         while let Some(completion) = self.core.poll_completion() {
             let outcome = match completion.outcome {
                 Outcome::Applied(Applied { effect, number, value, place }) => {
-                    Saved::Applied { effect, number, value: value.to_vec(), log_position: place }
+                    OwnedOutcome::Applied {
+                        effect,
+                        number,
+                        value: value.to_vec(),
+                        log_position: place,
+                    }
                 }
-                Outcome::Rejected(reason) => Saved::Rejected(reason),
-                Outcome::Unknown(cause) => Saved::Unknown(cause),
+                Outcome::Rejected(reason) => OwnedOutcome::Rejected(reason),
+                Outcome::Unknown(cause) => OwnedOutcome::Unknown(cause),
             };
             let before = self.outcomes.insert(completion.ticket, outcome);
             assert!(before.is_none(), "ticket {} completed twice", completion.ticket);
@@ -284,7 +289,7 @@ impl World {
 
     fn applied_result(&self, ticket: u64) -> (Effect, i64, &[u8]) {
         match &self.outcomes[&ticket] {
-            Saved::Applied { effect, number, value, .. } => (*effect, *number, value),
+            OwnedOutcome::Applied { effect, number, value, .. } => (*effect, *number, value),
             other => panic!("{other:?}"),
         }
     }
@@ -346,7 +351,7 @@ fn an_oversized_command_is_rejected_locally() {
     world.run_until(1);
     world.submit(2, Command::Increment { key: b"k", delta: 1 });
     world.run_until(2);
-    assert_eq!(world.outcomes[&2], Saved::Rejected(Rejection::NotANumber));
+    assert_eq!(world.outcomes[&2], OwnedOutcome::Rejected(Rejection::NotANumber));
 }
 
 #[test]
@@ -410,8 +415,8 @@ fn an_unreachable_cluster_causes_a_rejection() {
     world.submit(0, APPEND);
     world.submit(1, Command::Get { key: b"k" });
     world.run_until(2);
-    assert_eq!(world.outcomes[&0], Saved::Rejected(Rejection::Unreachable));
-    assert_eq!(world.outcomes[&1], Saved::Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&0], OwnedOutcome::Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&1], OwnedOutcome::Rejected(Rejection::Unreachable));
     assert!(world.now >= Time(0) + Options::default().operation_timeout);
 }
 
@@ -421,10 +426,10 @@ fn disk_full_is_reported_at_once_with_or_without_a_session() {
     for ticket in [0, 2] {
         world.cluster.faults.disks_full = true;
         world.execute(ticket, APPEND);
-        assert_eq!(world.outcomes[&ticket], Saved::Rejected(Rejection::DiskFull));
+        assert_eq!(world.outcomes[&ticket], OwnedOutcome::Rejected(Rejection::DiskFull));
         world.cluster.faults.disks_full = false;
         world.execute(ticket + 1, APPEND);
-        assert!(matches!(world.outcomes[&(ticket + 1)], Saved::Applied { .. }));
+        assert!(matches!(world.outcomes[&(ticket + 1)], OwnedOutcome::Applied { .. }));
     }
     assert!(world.now < Time(0) + Options::default().operation_timeout, "nobody waited for it");
     assert_eq!(world.cluster.store[&b"k"[..]], b"xx");
@@ -438,8 +443,8 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
     world.submit(1, APPEND);
     world.submit(2, Command::Get { key: b"k" });
     world.run_until(3);
-    assert_eq!(world.outcomes[&1], Saved::Unknown(Doubt::TimedOut));
-    assert!(matches!(world.outcomes[&2], Saved::Rejected(_)));
+    assert_eq!(world.outcomes[&1], OwnedOutcome::Unknown(Doubt::TimedOut));
+    assert!(matches!(world.outcomes[&2], OwnedOutcome::Rejected(_)));
 }
 
 #[test]
@@ -451,7 +456,7 @@ fn a_closed_client_leaves_no_session() {
     world.submit(100, Command::Append { key: b"late", value: b"x" });
     world.core.shut_down(world.now);
     world.run_while(|world| !world.core.is_closed());
-    assert_eq!(world.outcomes[&100], Saved::Rejected(Rejection::Closed));
+    assert_eq!(world.outcomes[&100], OwnedOutcome::Rejected(Rejection::Closed));
     assert_eq!(world.cluster.session_count(), 0);
 }
 
@@ -464,13 +469,15 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         let stored = world.cluster.store.get(key).map_or(&[][..], Vec::as_slice);
         let found = std::str::from_utf8(stored).expect("ascii").matches(&record).count();
         match &world.outcomes[&ticket] {
-            Saved::Applied { log_position, .. } => {
+            OwnedOutcome::Applied { log_position, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
                 let is_unique = positions.insert(*log_position);
                 assert!(is_unique, "{record} shares its place {log_position}");
             }
-            Saved::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
-            Saved::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
+            OwnedOutcome::Rejected(reason) => {
+                assert_eq!(found, 0, "{record} was rejected: {reason}");
+            }
+            OwnedOutcome::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
         }
     }
 }
@@ -530,7 +537,7 @@ fn run_chaos(seed: u64) -> World {
     check_outcomes(&world, &appends);
     for round in 0..20 {
         let read = &world.outcomes[&(round * 100 + 50)];
-        assert!(!matches!(read, Saved::Unknown(_)), "a read has no doubt: {read:?}");
+        assert!(!matches!(read, OwnedOutcome::Unknown(_)), "a read has no doubt: {read:?}");
     }
     world
 }
@@ -540,11 +547,11 @@ fn outcomes_are_correct_under_random_faults() {
     let (mut applied, mut unknown, mut repetitions) = (0, 0, 0);
     for seed in 0..200 {
         let world = run_chaos(seed);
-        let count = |wanted: fn(&Saved) -> bool| {
+        let count = |wanted: fn(&OwnedOutcome) -> bool| {
             world.outcomes.values().filter(|outcome| wanted(outcome)).count()
         };
-        applied += count(|outcome| matches!(outcome, Saved::Applied { .. }));
-        unknown += count(|outcome| matches!(outcome, Saved::Unknown(_)));
+        applied += count(|outcome| matches!(outcome, OwnedOutcome::Applied { .. }));
+        unknown += count(|outcome| matches!(outcome, OwnedOutcome::Unknown(_)));
         repetitions += world.cluster.repetitions;
     }
     assert!(applied > 200 * 20 * 21 / 2, "most commands happen: {applied}");

@@ -23,20 +23,20 @@ use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
 use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
 use crate::core::long_call::{CallReply, CommandKind, LongCall, UNCHUNKED_MAX, error_to_rejection};
 use crate::core::transfer::{
-    CHUNK_BYTES_MAX, ReplyMetadata, Transfer, TransferPhase, Transfers, reply_length,
+    CHUNK_BYTES_MAX, ChunkedTransfer, ChunkedTransfers, ReplyMetadata, TransferPhase, reply_length,
 };
-use crate::core::unrouted::{Caller, Unrouted};
+use crate::core::unrouted::{Caller, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
 /// How long a read waits before it is tried again.
 const READ_BACKOFF: Backoff = Backoff::from_millis(50, 400);
 
-enum Done {
+enum TransferOutcome {
     Replied(CallReply),
     Failed(Outcome<'static>, Evidence),
 }
 
-impl Done {
+impl TransferOutcome {
     fn rejected(rejection: Rejection) -> Self {
         Self::Failed(Outcome::Rejected(rejection), Evidence::default())
     }
@@ -96,7 +96,7 @@ impl Core {
     pub fn offer_room(&mut self, bytes: usize) {
         self.transfers.fetch_budget = bytes;
         if self.awaits_room() {
-            self.fetch_queued();
+            self.fetch_queued_replies();
             self.advance_transfers();
         }
     }
@@ -141,10 +141,11 @@ impl Core {
     /// Routes a command or atomic batch, unless it must wait for an earlier chunked write.
     #[inline]
     pub(super) fn submit_in_order(&mut self, commands: &[WireFields<'_>], caller: Caller) {
-        let Transfers { active, last_chunked_write, chunk_threshold, .. } = &mut self.transfers;
+        let ChunkedTransfers { active, last_chunked_write, chunk_threshold, .. } =
+            &mut self.transfers;
         let writes = !commands[0].is_read();
         if writes && let Some(first) = last_chunked_write.and_then(|id| active.get_mut(&id)) {
-            return first.later_writes.push(Unrouted::new(commands, caller));
+            return first.later_writes.push(UnroutedCommand::new(commands, caller));
         }
         let fits = if let [command] = commands {
             command.fits_frame(*chunk_threshold)
@@ -170,7 +171,7 @@ impl Core {
         let is_staged = self.is_long(call.len());
         if shape == CommandKind::Call && !is_staged {
             // Only the routing key is empty or too long, so address the call by slot instead.
-            self.send_step(ticket, call.slot, call.reads, &call.buffer);
+            self.send_internal_call(ticket, call.slot, call.reads, &call.buffer);
         } else {
             self.begin_transfer(ticket, (call, shape));
         }
@@ -187,34 +188,42 @@ impl Core {
         &mut self,
         Caller { ticket, submit_order, .. }: Caller,
         (call, kind): (LongCall, CommandKind),
-    ) -> (u64, Transfer) {
+    ) -> (u64, ChunkedTransfer) {
         self.transfers.last_ticket += 1;
         let (is_logged, phase, later_writes) =
             (!call.reads, TransferPhase::Running(None), Vec::new());
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        let transfer =
-            Transfer { ticket, submit_order, kind, call, is_logged, phase, deadline, later_writes };
+        let transfer = ChunkedTransfer {
+            ticket,
+            submit_order,
+            kind,
+            call,
+            is_logged,
+            phase,
+            deadline,
+            later_writes,
+        };
         (self.transfers.last_ticket, transfer)
     }
 
     /// Sends the first step of `transfer`, and registers the transfer as active.
-    fn send_first_step(&mut self, id: u64, mut transfer: Transfer) {
+    fn send_first_step(&mut self, id: u64, mut transfer: ChunkedTransfer) {
         let call = &transfer.call;
         if self.is_long(call.len()) {
             (transfer.phase, transfer.is_logged) = (TransferPhase::Opening, true);
-            self.send_staging_call(id, call.slot, Stage::Open(call.body.len() as u64));
+            self.send_chunk_request(id, call.slot, Stage::Open(call.body.len() as u64));
         } else {
             transfer.phase = TransferPhase::Running(None);
-            self.send_step(id, call.slot, call.reads, &call.to_vec());
+            self.send_internal_call(id, call.slot, call.reads, &call.to_vec());
         }
         self.transfers.active.insert(id, transfer);
     }
 
-    fn send_staging_call(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
-        self.send_step(id, slot, matches!(stage, Stage::Get(..)), &stage.to_call());
+    fn send_chunk_request(&mut self, id: u64, slot: Slot, stage: Stage<'_>) {
+        self.send_internal_call(id, slot, matches!(stage, Stage::Get(..)), &stage.to_call());
     }
 
-    pub(super) fn send_step(&mut self, ticket: u64, slot: Slot, reads: bool, call: &[u8]) {
+    pub(super) fn send_internal_call(&mut self, ticket: u64, slot: Slot, reads: bool, call: &[u8]) {
         if self.closing {
             return self.shared.completions.reject(ticket, Rejection::Closed);
         }
@@ -226,14 +235,14 @@ impl Core {
 
     #[inline]
     pub(super) fn advance_transfers(&mut self) {
-        while let Some(step) = self.shared.completions.step_outcomes.pop() {
-            self.on_step_outcome(step);
+        while let Some(step) = self.shared.completions.internal_outcomes.pop() {
+            self.on_internal_outcome(step);
         }
     }
 
     #[cold]
-    fn on_step_outcome(&mut self, mut step: InternalOutcome) {
-        if self.waiters.entries.contains_key(&step.ticket) {
+    fn on_internal_outcome(&mut self, mut step: InternalOutcome) {
+        if self.lock_waiters.entries.contains_key(&step.ticket) {
             return self.on_queue_reply(&step);
         }
         let (id, mut transfer) = if let Some(command) = step.command.take() {
@@ -252,30 +261,30 @@ impl Core {
             Some(end) => self.finish_transfer(transfer, end),
             None => _ = self.transfers.active.insert(id, transfer),
         }
-        self.fetch_queued();
+        self.fetch_queued_replies();
     }
 
     /// Sends a transfer's next step, or returns its result if it has finished.
     fn advance_transfer(
         &mut self,
         id: u64,
-        transfer: &mut Transfer,
+        transfer: &mut ChunkedTransfer,
         step: InternalOutcome,
-    ) -> Option<Done> {
+    ) -> Option<TransferOutcome> {
         let slot = transfer.call.slot;
         match std::mem::replace(&mut transfer.phase, TransferPhase::Opening) {
             TransferPhase::Opening => match (step.outcome, Handle::read(&step.value)) {
                 (_, Some(Handle { token, .. })) => self.upload_chunk(id, transfer, token, 0),
                 (outcome, None) => {
-                    return Some(Done::rejected(step_rejection(outcome, &step.value)));
+                    return Some(TransferOutcome::rejected(step_rejection(outcome, &step.value)));
                 }
             },
             TransferPhase::Uploading(token, staged) if step.value.starts_with(b"+") => {
                 self.upload_chunk(id, transfer, token, staged);
             }
             TransferPhase::Uploading(token, _) => {
-                self.send_staging_call(IGNORED_TICKET, slot, Stage::Drop(&token));
-                return Some(Done::rejected(step_rejection(step.outcome, &step.value)));
+                self.send_chunk_request(IGNORED_TICKET, slot, Stage::Drop(&token));
+                return Some(TransferOutcome::rejected(step_rejection(step.outcome, &step.value)));
             }
             TransferPhase::Running(token) => {
                 // A failed call's chunks are still stored, so drop them. If the outcome is unknown, let them expire
@@ -283,14 +292,14 @@ impl Core {
                 let has_failed =
                     matches!(step.outcome, Outcome::Rejected(_)) || step.value.starts_with(b"-");
                 if let Some(token) = token.filter(|_| has_failed) {
-                    self.send_staging_call(IGNORED_TICKET, slot, Stage::Drop(&token));
+                    self.send_chunk_request(IGNORED_TICKET, slot, Stage::Drop(&token));
                 }
                 return self.on_call_reply(id, transfer, step);
             }
             TransferPhase::Fetching(handle, result, bytes) => {
                 return self.on_chunk(id, transfer, handle, result, bytes, &step);
             }
-            phase @ (TransferPhase::Queued(..) | TransferPhase::BackingOff(_)) => {
+            phase @ (TransferPhase::AwaitingMemory(..) | TransferPhase::BackingOff(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
             }
         }
@@ -298,19 +307,25 @@ impl Core {
     }
 
     /// Uploads the chunk at offset `staged`, or runs the call if the upload is complete.
-    fn upload_chunk(&mut self, id: u64, transfer: &mut Transfer, token: Token, staged: usize) {
+    fn upload_chunk(
+        &mut self,
+        id: u64,
+        transfer: &mut ChunkedTransfer,
+        token: Token,
+        staged: usize,
+    ) {
         let call = &mut transfer.call;
         let rest = &call.body()[staged..];
         if rest.is_empty() {
             let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
-            self.send_staging_call(id, call.slot, Stage::Run(&token, envelope));
+            self.send_chunk_request(id, call.slot, Stage::Run(&token, envelope));
             transfer.phase = TransferPhase::Running(Some(token));
             if !call.reads {
                 (call.buffer, call.body) = (Vec::new(), 0..0);
             }
         } else {
             let piece = &rest[..rest.len().min(self.transfers.chunk_size(call.body.len()))];
-            self.send_staging_call(id, call.slot, Stage::Put(&token, staged as u64, piece));
+            self.send_chunk_request(id, call.slot, Stage::Put(&token, staged as u64, piece));
             transfer.phase = TransferPhase::Uploading(token, staged + piece.len());
         }
     }
@@ -318,31 +333,36 @@ impl Core {
     fn on_call_reply(
         &mut self,
         id: u64,
-        transfer: &mut Transfer,
+        transfer: &mut ChunkedTransfer,
         step: InternalOutcome,
-    ) -> Option<Done> {
+    ) -> Option<TransferOutcome> {
         let InternalOutcome { outcome, evidence, value: bytes, .. } = step;
         let number = match outcome {
             Outcome::Applied(applied) => applied.number,
             Outcome::Unknown(_) if transfer.call.reads => {
-                return Some(Done::rejected(Rejection::TimedOut));
+                return Some(TransferOutcome::rejected(Rejection::TimedOut));
             }
-            failure => return Some(Done::Failed(failure, evidence)),
+            failure => return Some(TransferOutcome::Failed(failure, evidence)),
         };
         if bytes == GONE {
-            return Some(Done::rejected(Rejection::TimedOut));
+            return Some(TransferOutcome::rejected(Rejection::TimedOut));
         }
         if bytes == CROWDED {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
         let Some(handle) = Handle::read(&bytes) else {
-            return Some(Done::Replied(CallReply { bytes, number, evidence, is_chunked: false }));
+            return Some(TransferOutcome::Replied(CallReply {
+                bytes,
+                number,
+                evidence,
+                is_chunked: false,
+            }));
         };
         if transfer.call.reads && handle.length > self.transfers.fetch_budget_max as u64 {
             self.release_reply(transfer, handle);
-            return Some(Done::rejected(Rejection::MemoryFull));
+            return Some(TransferOutcome::rejected(Rejection::MemoryFull));
         }
-        transfer.phase = TransferPhase::Queued(handle, (number, evidence));
+        transfer.phase = TransferPhase::AwaitingMemory(handle, (number, evidence));
         transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
         self.transfers.fetch_queue.insert((transfer.submit_order, id));
         None
@@ -350,14 +370,15 @@ impl Core {
 
     /// Starts fetching the replies that fit in the memory budget, in command order. A caller that forwards replies in
     /// order cannot free memory while an earlier one is missing.
-    fn fetch_queued(&mut self) {
+    fn fetch_queued_replies(&mut self) {
         let now = self.shared.now;
-        while let Some((id, length)) = self.transfers.next_queued(now) {
-            let Transfers { fetching_bytes, fetch_budget_max, fetch_budget, ref active, .. } =
-                self.transfers;
+        while let Some((id, length)) = self.transfers.next_reply_to_fetch(now) {
+            let ChunkedTransfers {
+                fetching_bytes, fetch_budget_max, fetch_budget, ref active, ..
+            } = self.transfers;
             let (total, is_write) =
                 (fetching_bytes.saturating_add(length), !active[&id].call.reads);
-            // Keep part of the budget free for an earlier command's reply from a slower group.
+            // Keep part of the memory budget free for an earlier command's large reply from a slower group.
             if fetching_bytes > 0 && total > fetch_budget.min(fetch_budget_max / 4) {
                 return;
             }
@@ -366,12 +387,12 @@ impl Core {
             if total > fetch_budget && length <= fetch_budget_max && !is_overdue {
                 return self.shared.schedule_wakeup(now + READ_BACKOFF.first);
             }
-            let mut transfer = self.transfers.take_queued(id);
-            let TransferPhase::Queued(handle, result) = transfer.phase else {
+            let mut transfer = self.transfers.take_queued_fetch(id);
+            let TransferPhase::AwaitingMemory(handle, result) = transfer.phase else {
                 unreachable!("it is queued")
             };
             let mut bytes = Vec::new();
-            // A write has already executed, so its reply is fetched even if it exceeds the budget.
+            // A write has already executed, so fetch its reply even if that exceeds the memory budget for large replies.
             if total > fetch_budget && !is_write || bytes.try_reserve_exact(length).is_err() {
                 self.release_reply(&transfer, handle);
                 let end = lost_reply(&transfer, Rejection::MemoryFull, result);
@@ -388,26 +409,26 @@ impl Core {
     fn fetch_next_chunk(
         &mut self,
         id: u64,
-        transfer: &mut Transfer,
+        transfer: &mut ChunkedTransfer,
         handle: Handle,
         result: ReplyMetadata,
         bytes: Vec<u8>,
     ) {
         let piece = self.transfers.chunk_size(reply_length(handle));
         let get = Stage::Get(&handle.token, bytes.len() as u64, piece as u64);
-        self.send_staging_call(id, transfer.call.slot, get);
+        self.send_chunk_request(id, transfer.call.slot, get);
         transfer.phase = TransferPhase::Fetching(handle, result, bytes);
     }
 
     fn on_chunk(
         &mut self,
         id: u64,
-        transfer: &mut Transfer,
+        transfer: &mut ChunkedTransfer,
         handle: Handle,
         result: ReplyMetadata,
         mut bytes: Vec<u8>,
         step: &InternalOutcome,
-    ) -> Option<Done> {
+    ) -> Option<TransferOutcome> {
         let length = reply_length(handle);
         if let [RAW, piece @ ..] = &step.value[..]
             && (1..=length - bytes.len()).contains(&piece.len())
@@ -424,13 +445,13 @@ impl Core {
             self.release_reply(transfer, handle);
         }
         if bytes.len() == length {
-            // The reply still uses memory in the caller, so deduct it from the budget.
+            // The caller still holds the reply in memory, so deduct it from the memory budget for large replies.
             if self.transfers.fetch_budget < usize::MAX {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
             self.transfers.queue_deadline = transfer.deadline;
             let (number, evidence) = result;
-            Some(Done::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
+            Some(TransferOutcome::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
         } else if transfer.call.reads && step.value == GONE {
             // The channel has switched away from the replica that stored the reply, so repeat the read.
             self.retry_read(transfer, Rejection::TimedOut)
@@ -440,26 +461,32 @@ impl Core {
     }
 
     /// Frees a long reply on the server. A replica frees a read's reply when its end offset is requested.
-    fn release_reply(&mut self, transfer: &Transfer, Handle { token, length }: Handle) {
+    fn release_reply(&mut self, transfer: &ChunkedTransfer, Handle { token, length }: Handle) {
         let stage =
             if transfer.is_logged { Stage::Drop(&token) } else { Stage::Get(&token, length, 0) };
-        self.send_staging_call(IGNORED_TICKET, transfer.call.slot, stage);
+        self.send_chunk_request(IGNORED_TICKET, transfer.call.slot, stage);
     }
 
-    fn retry_read(&mut self, transfer: &mut Transfer, rejection: Rejection) -> Option<Done> {
+    fn retry_read(
+        &mut self,
+        transfer: &mut ChunkedTransfer,
+        rejection: Rejection,
+    ) -> Option<TransferOutcome> {
         let progressed_at = transfer.deadline - self.shared.options.operation_timeout;
         let resume_at =
             self.shared.now + READ_BACKOFF.after_failing(self.shared.now.since(progressed_at));
         transfer.phase = TransferPhase::BackingOff(resume_at);
         self.shared.schedule_wakeup(resume_at);
-        (resume_at >= transfer.deadline).then(|| Done::rejected(rejection))
+        (resume_at >= transfer.deadline).then(|| TransferOutcome::rejected(rejection))
     }
 
-    fn finish_transfer(&mut self, transfer: Transfer, end: Done) {
-        let Transfer { ticket, kind, later_writes, .. } = transfer;
+    fn finish_transfer(&mut self, transfer: ChunkedTransfer, end: TransferOutcome) {
+        let ChunkedTransfer { ticket, kind, later_writes, .. } = transfer;
         match end {
-            Done::Replied(replied) => kind.complete(ticket, replied, &mut self.shared.completions),
-            Done::Failed(outcome, evidence) => {
+            TransferOutcome::Replied(replied) => {
+                kind.complete(ticket, replied, &mut self.shared.completions);
+            }
+            TransferOutcome::Failed(outcome, evidence) => {
                 kind.fail(ticket, outcome, evidence, &mut self.shared.completions);
             }
         }
@@ -472,7 +499,7 @@ impl Core {
 
     /// Restarts the reads whose back-off has elapsed.
     pub(super) fn resume_transfers(&mut self) {
-        let pausing = |(&id, transfer): (&u64, &Transfer)| match transfer.phase {
+        let pausing = |(&id, transfer): (&u64, &ChunkedTransfer)| match transfer.phase {
             TransferPhase::BackingOff(until) => Some((id, until)),
             _ => None,
         };
@@ -483,7 +510,7 @@ impl Core {
                 self.send_first_step(id, transfer);
             }
         }
-        self.fetch_queued();
+        self.fetch_queued_replies();
         self.advance_transfers();
     }
 
@@ -493,10 +520,10 @@ impl Core {
         self.transfers.fetch_queue.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
-                TransferPhase::Queued(_, result) => {
+                TransferPhase::AwaitingMemory(_, result) => {
                     lost_reply(&transfer, Rejection::Closed, result)
                 }
-                _ => Done::rejected(Rejection::Closed),
+                _ => TransferOutcome::rejected(Rejection::Closed),
             };
             self.finish_transfer(transfer, end);
         }
@@ -513,9 +540,13 @@ fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
 }
 
 /// Returns the result of a call that executed but whose reply could not be fetched.
-fn lost_reply(transfer: &Transfer, cause: Rejection, (_, evidence): ReplyMetadata) -> Done {
+fn lost_reply(
+    transfer: &ChunkedTransfer,
+    cause: Rejection,
+    (_, evidence): ReplyMetadata,
+) -> TransferOutcome {
     if transfer.call.reads {
-        return Done::rejected(cause);
+        return TransferOutcome::rejected(cause);
     }
-    Done::Failed(Outcome::Unknown(Doubt::Forgotten), evidence)
+    TransferOutcome::Failed(Outcome::Unknown(Doubt::Forgotten), evidence)
 }

@@ -41,13 +41,13 @@ pub trait Runtime {
 ///
 /// Dropping a future discards the outcome, but the command may still execute.
 pub struct Client<R: Runtime> {
-    shared: Rc<Shared<R>>,
+    shared: Rc<SharedState<R>>,
 }
 
 /// The future that performs the clients' I/O. Spawn it on their thread; it ends after the last client is dropped.
 #[must_use = "nothing happens unless the driver is polled"]
 pub struct Driver<R: Runtime> {
-    shared: Rc<Shared<R>>,
+    shared: Rc<SharedState<R>>,
     connections: VecMap<ConnectionId, Connection<R::Stream>>,
     /// The pending sleep and its expiry time, which is never later than the core's deadline.
     timer: Option<(Time, LocalFuture<()>)>,
@@ -59,15 +59,15 @@ enum Connection<S> {
     Open(S),
 }
 
-struct Shared<R> {
+struct SharedState<R> {
     runtime: R,
-    state: RefCell<State>,
+    state: RefCell<ClientState>,
 }
 
-struct State {
+struct ClientState {
     core: Core,
     /// The waker and outcome of each command's future, by ticket.
-    waiters: Map<u64, Waiter>,
+    waiters: Map<u64, PendingOutcome>,
     next_ticket: u64,
     /// The number of live client handles. When it reaches zero, the driver closes the sessions.
     client_count: usize,
@@ -79,7 +79,7 @@ struct State {
 }
 
 #[derive(Default)]
-struct Waiter {
+struct PendingOutcome {
     outcome: Option<Result<Answer, ClientError>>,
     waker: Option<Waker>,
 }
@@ -96,7 +96,7 @@ pub fn connect<R: Runtime>(
     options: Options,
     runtime: R,
 ) -> (Client<R>, Driver<R>) {
-    let state = State {
+    let state = ClientState {
         core: Core::new(addresses, ensure_seed(options)),
         waiters: Map::default(),
         next_ticket: 1,
@@ -105,7 +105,7 @@ pub fn connect<R: Runtime>(
         driver_dropped: false,
         driver_waker: None,
     };
-    let shared = Rc::new(Shared { runtime, state: RefCell::new(state) });
+    let shared = Rc::new(SharedState { runtime, state: RefCell::new(state) });
     let driver = Driver {
         shared: Rc::clone(&shared),
         connections: VecMap::new(),
@@ -140,7 +140,7 @@ impl<R: Runtime> Client<R> {
         state.next_ticket += 1;
         let submitted = state.core.submit(self.shared.runtime.now(), ticket, command);
         let outcome = submitted.err().map(|error| Err(error.into()));
-        state.waiters.insert(ticket, Waiter { outcome, waker: None });
+        state.waiters.insert(ticket, PendingOutcome { outcome, waker: None });
         if state.driver_dropped {
             state.deliver_outcomes();
         }
@@ -154,7 +154,7 @@ impl<R: Runtime> Client<R> {
         state.core.submit_multi(self.shared.runtime.now(), first, commands)?;
         state.next_ticket += commands.len() as u64;
         let tickets = first..state.next_ticket;
-        state.waiters.extend(tickets.clone().map(|ticket| (ticket, Waiter::default())));
+        state.waiters.extend(tickets.clone().map(|ticket| (ticket, PendingOutcome::default())));
         if state.driver_dropped {
             state.deliver_outcomes();
         }
@@ -221,7 +221,7 @@ impl<R: Runtime> fmt::Debug for Driver<R> {
 /// The future outcome of a submitted command.
 #[must_use = "the command is submitted, but its outcome is lost unless awaited"]
 pub struct Execution<R: Runtime> {
-    shared: Rc<Shared<R>>,
+    shared: Rc<SharedState<R>>,
     ticket: u64,
 }
 
@@ -397,7 +397,7 @@ fn write_unsent<S: AsyncWrite>(
     }
 }
 
-impl State {
+impl ClientState {
     /// Stores completed outcomes for their futures, and returns the wakers to call.
     fn deliver_outcomes(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();

@@ -167,9 +167,9 @@ impl Client {
         loop {
             let outcome = self.execute(request.command());
             let Some(answer) = request.advance(outcome)? else { continue };
-            if request.prepare_release(&answer) {
-                // The request that frees the stored reply is sent with the next command. Ticket 0 is never given to a
-                // caller.
+            if request.prepare_reply_release(&answer) {
+                // The server keeps a blocking command's reply until it is released. Queue the release to go with the
+                // next command, under ticket 0, which no caller gets.
                 _ = self.core.submit(self.clock.now(), 0, request.command());
             }
             return request.result(answer);

@@ -7,7 +7,7 @@ use sunstar_base::call::call_of;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::driver::{Driver, DriverStatus, Request, Waiter};
+use super::driver::{Driver, DriverStatus, OutcomeSender, Request};
 use crate::api::{
     Access, Answer, At, ClientError, Command, Doubt, Multi, MultiAnswer, Options, Rejection, Reply,
     ensure_seed,
@@ -135,7 +135,7 @@ impl Client {
         self.requests.closed().await;
     }
 
-    fn new_execution(&self, is_read: bool) -> (Waiter, Execution) {
+    fn new_execution(&self, is_read: bool) -> (OutcomeSender, Execution) {
         let (waiter, outcome) = oneshot::channel();
         let shutdown_error = if is_read {
             ClientError::Rejected(Rejection::Closed)

@@ -17,14 +17,14 @@ use crate::drivers::lifecycle::CLOSE_TIMEOUT;
 /// A request from a client handle to its driver task. The commands are already validated.
 #[derive(Debug)]
 pub(super) enum Request {
-    Single(OwnedWireFields, Waiter),
+    Single(OwnedWireFields, OutcomeSender),
     /// An atomic batch, with one outcome sender per command.
-    Atomic(Vec<OwnedWireFields>, Vec<Waiter>),
+    Atomic(Vec<OwnedWireFields>, Vec<OutcomeSender>),
     Close,
 }
 
 /// The sender for one command's outcome. Sending fails, harmlessly, if the caller was cancelled.
-pub(super) type Waiter = oneshot::Sender<Result<Answer, ClientError>>;
+pub(super) type OutcomeSender = oneshot::Sender<Result<Answer, ClientError>>;
 
 /// The client status that the driver publishes after each poll.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ pub(super) struct Driver {
     requests: mpsc::UnboundedReceiver<Request>,
     status: watch::Sender<DriverStatus>,
     /// The outcome sender of each outstanding command, by ticket.
-    waiters: Map<u64, Waiter>,
+    waiters: Map<u64, OutcomeSender>,
     next_ticket: u64,
     connections: VecMap<ConnectionId, Connection>,
     /// Chooses which of a host's addresses is tried first.
@@ -57,7 +57,7 @@ impl Request {
     /// Fails the request's unsent commands, because the client is closed.
     pub(super) fn reject(self) {
         let reject =
-            |waiter: Waiter| _ = waiter.send(Err(ClientError::Rejected(Rejection::Closed)));
+            |waiter: OutcomeSender| _ = waiter.send(Err(ClientError::Rejected(Rejection::Closed)));
         match self {
             Self::Single(_, waiter) => reject(waiter),
             Self::Atomic(_, waiters) => waiters.into_iter().for_each(reject),
@@ -126,7 +126,7 @@ impl Driver {
         &mut self,
         now: Time,
         commands: &[WireFields<'_>],
-        waiters: impl IntoIterator<Item = Waiter>,
+        waiters: impl IntoIterator<Item = OutcomeSender>,
     ) {
         self.core.submit_checked(now, self.next_ticket, commands);
         self.waiters.extend((self.next_ticket..).zip(waiters));

@@ -1,6 +1,6 @@
 use sunstar_base::{Bytes, Index, NodeId, Term, WallTime};
 use sunstar_placement::{GroupInfo, ShardMap};
-use sunstar_wal::{BLOCK, EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
+use sunstar_wal::{BLOCK, EntryRecord, HardStateRecord, LossRecord, SnapshotPosition};
 
 use super::*;
 use crate::config::node_info;
@@ -8,7 +8,7 @@ use crate::disk::tests::file_names;
 
 const GROUPS: u32 = 7;
 /// Groups in the shard map that have no log records, one on each of two cores.
-const UNLOGGED_GROUPS: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
+const GROUPS_WITHOUT_LOG: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 fn test_config(directory: &Path, smp: usize) -> NodeConfig {
@@ -42,7 +42,7 @@ fn sample_groups() -> Groups {
             LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) };
         let found = RecoveredGroup {
             hard_state: Some(HardStateRecord { term: Term(4), vote: Some(NodeId(1)) }),
-            last_reset: (!retired).then_some(SnapshotMark { index: Index(90), term: Term(2) }),
+            last_reset: (!retired).then_some(SnapshotPosition { index: Index(90), term: Term(2) }),
             data_loss: retired.then_some(forgotten),
             retired,
             entries: if retired { vec![] } else { entries.collect() },
@@ -53,7 +53,7 @@ fn sample_groups() -> Groups {
     (1..=GROUPS).map(group).collect()
 }
 
-/// A data directory of `smp` cores that hold `sample_groups()`, and a snapshot of each but the last.
+/// Creates a data directory for `smp` cores with `sample_groups()`. Each group but the last has a snapshot.
 fn populated_dir(smp: usize) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = test_config(directory.path(), smp);
@@ -84,7 +84,7 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
 fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     let (mut groups, mut snapshots) = (Groups::new(), BTreeMap::new());
     for core in (0..data_dir.core_count()).map(CoreId) {
-        let found = read_core(data_dir, core, &RecoveryProgress::default()).expect("undamaged");
+        let found = read_core_dir(data_dir, core, &RecoveryProgress::default()).expect("undamaged");
         groups.extend(found.groups);
         for (group, path, _) in found.snapshots {
             snapshots.insert(group, fs::read_to_string(path).expect("there"));
@@ -117,7 +117,7 @@ fn start_and_verify(directory: &Path, smp: usize) {
 }
 
 fn open_and_migrate(config: &NodeConfig) -> Result<DataDir, LoadError> {
-    migrate(config, DataDir::open(config).expect("ours"), &RecoveryProgress::default())
+    migrate_layout(config, DataDir::open(config).expect("ours"), &RecoveryProgress::default())
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn groups_survive_a_change_of_segment_size() {
 }
 
 /// Simulates a crash after `steps` steps of a migration from two cores to three. Returns whether any steps remained.
-fn migrate_partially(directory: &Path, steps: usize) -> bool {
+fn crash_during_migration(directory: &Path, steps: usize) -> bool {
     let config = test_config(directory, 3);
     let mut data_dir = DataDir::open(&config).expect("ours");
     let migration =
@@ -183,7 +183,7 @@ fn migration_interrupted_at_any_step_loses_nothing() {
     for smp in [3, 2, 1] {
         for steps in 0.. {
             let directory = populated_dir(2);
-            let more = migrate_partially(directory.path(), steps);
+            let more = crash_during_migration(directory.path(), steps);
             start_and_verify(directory.path(), smp);
             if !more {
                 assert_eq!(steps, 12, "as many places as are tried");
@@ -241,9 +241,9 @@ fn data_loss_markers_carry_over_to_the_new_log() {
     let (before, _) = read_contents(&data_dir);
     assert!(before[&GroupId(1)].loss_kind().is_some(), "the first batch of core 1 is damaged");
     assert_eq!(before[&GroupId(2)], sample_groups()[&GroupId(2)], "another core's");
-    let data_dir = migrate(&config, data_dir, &RecoveryProgress::default()).expect("done");
+    let data_dir = migrate_layout(&config, data_dir, &RecoveryProgress::default()).expect("done");
     let (mut after, _) = read_contents(&data_dir);
-    after.retain(|group, _| !UNLOGGED_GROUPS.contains(group));
+    after.retain(|group, _| !GROUPS_WITHOUT_LOG.contains(group));
     assert_eq!(kinds(&after), kinds(&before));
     for (group, found) in &after {
         assert_eq!(found.entries, before[group].entries, "{group}");
@@ -258,7 +258,7 @@ fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
     let config = test_config(directory.path(), 3);
     let after = migrate_with_unreadable_batch(directory.path(), &config);
     let kind = |group| after.get(&group).map(RecoveredGroup::loss_kind);
-    let kinds = UNLOGGED_GROUPS.map(kind);
+    let kinds = GROUPS_WITHOUT_LOG.map(kind);
     assert_eq!(kinds, [None, Some(Some(LossRecord::LOST_VOTES))], "core 1 had the second");
     for group in (1..=GROUPS).map(GroupId) {
         assert!(group.0 % 2 == 1 || kind(group) == Some(None), "{group} is another core's");
@@ -288,7 +288,7 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     assert_eq!(loss_of(incoming), Some((votes, true)), "nothing says that it had come");
 }
 
-/// An earlier version had the logs of all lanes of a group on one core, and no snapshots of them.
+/// An earlier release kept all Raft logs (lanes) of a multi-leader group on one core, without snapshots of them.
 #[test]
 fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     let directory = populated_dir(2);
@@ -306,19 +306,20 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
         parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));
     }
     with_lanes.shard_map = ShardMap::from_parts(parts).expect("sound");
-    let error = migrate(&with_lanes, data_dir, &RecoveryProgress::default()).expect_err("refused");
+    let error =
+        migrate_layout(&with_lanes, data_dir, &RecoveryProgress::default()).expect_err("refused");
     assert!(error.to_string().contains(&format!("sunstar ctl leave {group}")), "{error}");
 
     let data_dir = DataDir::open(&config).expect("ours");
     assert_eq!(data_dir.superblock().core_mapping, 0, "as it was");
     let data_dir =
-        migrate(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
+        migrate_layout(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
     assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING);
     drop(data_dir);
     start_and_verify(directory.path(), 2);
 }
 
-/// The superblock is restored from a copy made before the last layout change.
+/// The superblock is restored from a copy made before the core count last changed.
 #[test]
 fn restoring_an_outdated_superblock_deletes_no_data() {
     let directory = populated_dir(2);

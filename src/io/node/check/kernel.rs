@@ -17,7 +17,7 @@ const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current
 pub(super) fn run_checks(config: &NodeConfig) -> Vec<Finding> {
     let calls = check_syscalls(config.overprovisioned).map(|()| "allowed");
     vec![
-        // The checks of open files and locked memory raise the limits as startup does, so they run first.
+        // Check open files and locked memory first, because those checks raise the rlimits as startup does.
         check_open_files(config.smp),
         check_locked_memory(config.io_backend),
         check_io_uring(config),

@@ -28,7 +28,7 @@ pub enum CheckStatus {
 }
 
 impl CheckStatus {
-    /// The grade's label in a table, in capitals where it needs attention.
+    /// Returns the status as printed in the results table: `ok`, `WARN` or `FAIL`.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",

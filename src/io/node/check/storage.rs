@@ -8,12 +8,12 @@ use super::Finding;
 use crate::config::NodeConfig;
 use crate::node::core_start::LIVE_SEGMENTS_MAX;
 use crate::node::disk_profile::DiskProfile;
-use crate::node::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
+use crate::node::file_system::{PAGE_CACHE_ADVICE, WriteMode, check_disk};
 
-/// Segments that a core prepares ahead of its log.
+/// The number of empty log segments that a core creates in advance.
 const SPARE_SEGMENTS: u64 = 2;
 /// The p99 latency of durable writes above which the check warns.
-const P99_WARNING: Micros = Micros::from_millis(10);
+const P99_WARN_THRESHOLD: Micros = Micros::from_millis(10);
 /// The lowest plausible median latency of a durable write. Even the fastest disks are slower.
 const PLAUSIBLE_LATENCY_MIN: Micros = Micros(6);
 /// The number of durable writes that should fit in an election timeout. An election needs several in a row.
@@ -31,11 +31,11 @@ pub(super) fn run_checks(
         Err(error) => return (vec![Finding::failed("file_system", error)], None),
     };
     let file_system = match write_path {
-        WritePath::Direct => Finding::ok("file_system", "supports O_DIRECT"),
-        WritePath::Unknown => {
+        WriteMode::Direct => Finding::ok("file_system", "supports O_DIRECT"),
+        WriteMode::Unknown => {
             Finding::ok("file_system", "too full to be tried").warn_if(true, "Free some space")
         }
-        WritePath::PageCache => {
+        WriteMode::PageCache => {
             Finding::ok("file_system", "has no direct I/O").warn_if(true, PAGE_CACHE_ADVICE)
         }
     };
@@ -53,7 +53,7 @@ pub(super) fn run_checks(
     (vec![file_system, space, speed], profile.ok())
 }
 
-fn check_file_system(directory: &Path) -> Result<WritePath, String> {
+fn check_file_system(directory: &Path) -> Result<WriteMode, String> {
     tempfile::tempfile_in(directory).map_err(|error| {
         format!(
             "cannot create a file in `{}` ({}): make it writable for this user, or choose another --data-dir",
@@ -78,7 +78,7 @@ fn check_space(config: &NodeConfig, free: u64) -> Finding {
     Finding::ok("disk_space", found).warn_if(free < advised, &advice)
 }
 
-fn check_speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros) -> Finding {
+fn check_speed(profile: &DiskProfile, write_path: WriteMode, election_timeout: Micros) -> Finding {
     let [one, .., most] = profile.durable_writes;
     let found = format!(
         "{} durable writes/s (p50 {} µs, p99 {} µs), {}/s with {} in flight; {} in flight advised",
@@ -96,7 +96,10 @@ fn check_speed(profile: &DiskProfile, write_path: WritePath, election_timeout: M
             one.p50_us < PLAUSIBLE_LATENCY_MIN.0,
             "No disk is that fast: the file system probably ignores syncs, or lies in memory",
         )
-        .warn_if(one.p99_us > P99_WARNING.0, "Every write waits for the disk: use a dedicated SSD")
+        .warn_if(
+            one.p99_us > P99_WARN_THRESHOLD.0,
+            "Every write waits for the disk: use a dedicated SSD",
+        )
         .warn_if(
             advised_us > election_timeout.0,
             &format!("Elections may time out: set --election-timeout-ms {timeout_ms} on all nodes"),
@@ -114,7 +117,7 @@ mod tests {
         let with_p99 = |p99_us| {
             let sample = WriteStats { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
             let profile = DiskProfile { durable_writes: [sample; 3] };
-            check_speed(&profile, WritePath::Direct, Micros::from_secs(1))
+            check_speed(&profile, WriteMode::Direct, Micros::from_secs(1))
         };
         assert_eq!(with_p99(900).grade, CheckStatus::Ok);
         assert_eq!(with_p99(20_000).grade, CheckStatus::Warn);

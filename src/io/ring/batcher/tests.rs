@@ -26,7 +26,7 @@ fn simulate(
     while now < Time(2_000_000) {
         let mut served = Vec::new();
         for client in (0..clients).filter(|&client| request_times[client] == now) {
-            if !batcher.delay(now, client, &mut patterns[client], b"SET") {
+            if !batcher.try_delay_request(now, client, &mut patterns[client], b"SET") {
                 served.push(client);
             }
         }
@@ -46,7 +46,7 @@ fn simulate(
         if now < Time(1_000_000) {
             outcome = BatchingStats::default();
         }
-        let timeout = batcher.wait_hint(now).map(|wait| now + wait.timeout.max(Micros(1)));
+        let timeout = batcher.wait_params(now).map(|wait| now + wait.timeout.max(Micros(1)));
         let events = request_times.iter().chain(&answers).copied();
         now = events.filter(|&at| at > now).chain(timeout).min().unwrap();
     }

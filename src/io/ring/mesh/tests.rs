@@ -16,7 +16,7 @@ fn two_cores() -> (Mesh, Mesh, Ring) {
 }
 
 fn numbered_message(ticket: u64) -> MeshMessage {
-    MeshMessage::StatusRequest { ticket, detail: sunstar_admin::Detail::None }
+    MeshMessage::StatusRequest { ticket, detail: sunstar_admin::StatusDetail::None }
 }
 
 fn message_number(message: &MeshMessage) -> u64 {

@@ -5,7 +5,7 @@ use sunstar_base::{CoreId, Micros, NodeId, PeerCore};
 use sunstar_testbed::machine::or_stand_aside;
 
 use super::super::role::CloseReason;
-use super::super::socket::{BACKPRESSURE_BYTES, FLOOD_READ_BYTES, THROTTLE_AT_BYTES};
+use super::super::socket::{BACKPRESSURE_BYTES, THROTTLE_AT_BYTES, THROTTLED_READ_BYTES};
 use super::*;
 use crate::system::{Completion, Features, syscall_count};
 
@@ -34,7 +34,7 @@ impl Harness {
     fn accept(&mut self, role: Role) -> (Token, TcpStream) {
         let other = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
         let (stream, address) = self.listener.accept().unwrap();
-        (self.sockets.insert(Detached::new(stream, address), role).unwrap(), other)
+        (self.sockets.insert(DetachedSocket::new(stream, address), role).unwrap(), other)
     }
 
     fn socket(&mut self, token: Token) -> &mut Socket {
@@ -42,8 +42,8 @@ impl Harness {
     }
 
     fn turn(&mut self) {
-        self.sockets.submit_to_nodes(&mut self.ring);
-        self.sockets.submit_to_clients(&mut self.ring);
+        self.sockets.submit_peer_io(&mut self.ring);
+        self.sockets.submit_client_io(&mut self.ring);
         for completion in self.ring.wait_for_completions(Micros(100)) {
             match completion {
                 Completion::Received(tag, buffer) => {
@@ -141,14 +141,14 @@ fn flooding_redis_client_is_read_in_bounded_chunks() {
         table.socket(token).append_input(&vec![0; THROTTLE_AT_BYTES]);
         assert_eq!(table.wait_for_input(token).unwrap().len(), THROTTLE_AT_BYTES);
         other.set_nonblocking(true).unwrap();
-        let mut remaining = other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap();
+        let mut remaining = other.write(&vec![1; 4 * THROTTLED_READ_BYTES]).unwrap();
         // The multishot receive may deliver any amount of data until its cancellation takes effect.
         table.turn();
         remaining -= table.socket(token).take_input().unwrap().len();
         for _ in 0..100 {
-            remaining += other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap_or(0);
+            remaining += other.write(&vec![1; 4 * THROTTLED_READ_BYTES]).unwrap_or(0);
             let read = table.wait_for_input(token).unwrap().len();
-            assert!(read <= FLOOD_READ_BYTES, "{read} bytes in one turn");
+            assert!(read <= THROTTLED_READ_BYTES, "{read} bytes in one turn");
             remaining -= read;
         }
         while remaining > 0 {
@@ -194,7 +194,7 @@ fn unsent_output_is_buffered_and_pauses_reading() {
 fn declared_frame_length_allocates_nothing_and_eof_is_reported() {
     on_every_backend(|mut table| {
         let (token, _) = table.accept(Role::Client);
-        table.socket(token).buffer_partial(b"header", 4 << 20);
+        table.socket(token).buffer_partial_frame(b"header", 4 << 20);
         assert_eq!(table.sockets.buffer_totals.client_bytes(), 6);
         assert!(matches!(table.wait_for_input(token), Err(CloseReason::TruncatedFrame(6))));
     });
@@ -252,7 +252,7 @@ fn only_peer_links_preallocate_a_whole_frame() {
         for (role, capacity) in [(link, 3_000), (Role::Client, 4_000)] {
             let (token, _other) = table.accept(role);
             let socket = table.socket(token);
-            socket.buffer_partial(&[1; 1_000], 3_000);
+            socket.buffer_partial_frame(&[1; 1_000], 3_000);
             for missing in [2_000, 1_000] {
                 assert_eq!(socket.missing_bytes(), missing);
                 socket.append_input(&[1; 1_000]);

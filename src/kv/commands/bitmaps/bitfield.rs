@@ -161,10 +161,10 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     if let Some(end) = end {
         // The string grows as far as the furthest write needs, even if that write overflows and fails.
         let bytes = end.div_ceil(8);
-        if bytes > space.string_max {
+        if bytes > space.string_bytes_max {
             return Err(BAD_OFFSET);
         }
-        space.check_length(bytes)?;
+        space.check_value_length(bytes)?;
         if bytes > space.string_len(args[1])? {
             space.zero_pad_string(args[1], bytes);
         }

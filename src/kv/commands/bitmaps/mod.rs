@@ -8,7 +8,7 @@ use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 
 use self::bitfield::{BAD_OFFSET, BIT_OFFSET_LIMIT};
-use super::strings::{clamped_range, range_of};
+use super::strings::{clamped_range, resolve_range};
 use crate::calls::arguments::{is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
@@ -50,10 +50,10 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         b"1" => 1,
         _ => return Err(static_error("ERR bit is not an integer or out of range")),
     };
-    if offset / 8 >= space.string_max {
+    if offset / 8 >= space.string_bytes_max {
         return Err(BAD_OFFSET);
     }
-    space.check_length(offset / 8 + 1)?;
+    space.check_value_length(offset / 8 + 1)?;
     let byte = space.value(args[1])?.unwrap_or_default().byte(offset / 8);
     let old = bit_of(byte, offset);
     let mask = 0x80 >> (offset % 8);
@@ -123,7 +123,7 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         reply.integer(0);
         return Ok(());
     };
-    let count = span.first_and_last_bit(value.len(), range_of).map_or(0, |(first, last)| {
+    let count = span.first_and_last_bit(value.len(), resolve_range).map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
         let all: usize = value.blocks(from..to + 1).map(count_ones).sum();
         let before = value.byte(from) & !(0xff_u8 >> (first % 8));
@@ -151,7 +151,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         reply.integer(-i64::from(bit));
         return Ok(());
     };
-    let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { range_of };
+    let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { resolve_range };
     let range = span.first_and_last_bit(value.len(), range_of);
     let found = range.and_then(|range| find_first_bit(value, bit, range));
     match found {

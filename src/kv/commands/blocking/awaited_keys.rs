@@ -8,7 +8,7 @@ use sunstar_store::table::Location;
 
 use super::wait_queues::find_queue;
 use crate::calls::Outcome;
-use crate::calls::failure::over_limit;
+use crate::calls::failure::limit_error;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::wait::queue_id_of;
 
@@ -17,7 +17,7 @@ pub(crate) struct AwaitedKeys {
     is_shared_transaction: bool,
     /// The sorted keys to which earlier calls have pushed elements for a blocked client.
     keys: Vec<KeyLock>,
-    /// How many of the transaction's created keys have been checked for waiters.
+    /// How many of the keys that the transaction has created have been checked for blocked clients.
     checked_key_count: usize,
 }
 
@@ -28,7 +28,7 @@ impl AwaitedKeys {
 
     /// Runs the next call, failing if it uses a key filled for a blocked client. The gateway then runs the calls
     /// separately.
-    pub(crate) fn run_and_track(
+    pub(crate) fn run_checking_conflicts(
         &mut self,
         space: &mut Keyspace<'_>,
         call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
@@ -58,7 +58,7 @@ impl AwaitedKeys {
         let is_awaited = used.iter().any(|key| key.conflict_with(&self.keys).is_some());
         space.key_usage.keys.get_mut().extend(used);
         if is_awaited {
-            Err(over_limit("TRYAGAIN a waiting client goes first".to_owned()))
+            Err(limit_error("TRYAGAIN a waiting client goes first".to_owned()))
         } else {
             outcome
         }

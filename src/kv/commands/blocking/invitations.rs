@@ -10,29 +10,31 @@ use sunstar_commands::Command;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
-use sunstar_txn::guests::INVITED_PREFIX;
+use sunstar_txn::guests::JOIN_INVITE_PREFIX;
 
 use super::reservations::owner_id;
-use super::wait_queues::{queue_members, waiter_for_member};
-use super::watchers::{can_join_txn, is_watcher};
+use super::wait_queues::{decode_queue_member, queue_members};
+use super::watchers::{can_join_txn, is_cross_group_waiter};
 use crate::calls::Args;
 use crate::state::State;
 use crate::state::waiters::{PausedWaitQueue, Waiter, wakeup_token};
 
 /// The limit on blocked clients per key and log entry that are invited to share a transaction.
-const INVITED_WAITERS_MAX: usize = 1_024;
+const TXN_INVITATIONS_MAX: usize = 1_024;
 
-/// The limit on wait queue entries scanned. It allows for clients with two entries, and for entries with expired leases.
-const SCANNED_WAITERS_MAX: usize = 4 * INVITED_WAITERS_MAX;
+/// The most wait queue entries scanned for clients that could share a transaction. It leaves a margin for clients with
+/// two entries, and for expired entries.
+const SCANNED_WAITERS_MAX: usize = 4 * TXN_INVITATIONS_MAX;
 
-/// Queues the notices that invite blocked clients to share a transaction, at the end of a log entry.
-pub(crate) fn invite_paused_queues(state: &mut State) {
+/// At the end of a log entry, notifies the clients blocked on reserved keys that they may share one transaction.
+pub(crate) fn invite_waiters_to_txns(state: &mut State) {
     while let Some(paused) = state.paused_wait_queues.pop_first() {
         invite_waiters(&state.tables, &paused, &mut state.wakeups);
     }
 }
 
-/// Invites one blocked client per spare element to share the transaction, stopping at the first that cannot share.
+/// Offers the key's other blocked clients, one per remaining element, to pop in the first client's transaction. Stops
+/// at the first client that cannot do so.
 fn invite_waiters(
     tables: &SlotTables,
     paused: &PausedWaitQueue,
@@ -46,21 +48,21 @@ fn invite_waiters(
         tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_id(name)).next().is_some()
     };
     let waiters = members.iter().take(SCANNED_WAITERS_MAX).filter_map(|member| {
-        let (slot, name, waiter) = waiter_for_member(tables, queue_id, member.name)?;
+        let (slot, name, waiter) = decode_queue_member(tables, queue_id, member.name)?;
         Some((name, waiter.filter(|it| it.has_lease(tables, slot) && !is_woken(name))?))
     });
-    // A client that has joined a transaction has two adjacent queue entries, so skip the second.
+    // A blocked client that shares another client's transaction has two adjacent queue entries, so skip the second.
     let mut follows_joiner = false;
     let clients = waiters
         .filter(|(_, it)| !std::mem::replace(&mut follows_joiner, it.has_joined_transaction()));
-    for (name, waiter) in clients.take(elements.saturating_sub(1).min(INVITED_WAITERS_MAX)) {
-        if !is_watcher(&waiter) {
+    for (name, waiter) in clients.take(elements.saturating_sub(1).min(TXN_INVITATIONS_MAX)) {
+        if !is_cross_group_waiter(&waiter) {
             continue;
         }
         let Some(position) = key_position(&waiter, key).filter(|_| can_join_txn(name)) else {
             return;
         };
-        let notice = [INVITED_PREFIX, format!("{position}\r\n").as_bytes()].concat();
+        let notice = [JOIN_INVITE_PREFIX, format!("{position}\r\n").as_bytes()].concat();
         notices.push((wakeup_token(name), notice));
     }
 }

@@ -31,7 +31,7 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
-use sunstar_txn::guests::JOIN_STEP;
+use sunstar_txn::guests::JOIN_SUBCOMMAND;
 use sunstar_txn::locks::WaitNotice;
 
 pub(super) use self::awaited_keys::AwaitedKeys;
@@ -40,9 +40,10 @@ use self::reservations::LOWEST_PRIORITY;
 pub(super) use self::shared_pops::pop_and_serve_waiters;
 pub(super) use self::wait_queues::has_watchers;
 use self::wait_queues::{
-    deliver_reply, dequeue, enqueue, ensure_capacity, next_renewal, remove_waiter, waiter_at_rank,
+    deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_renewal, remove_waiter,
+    waiter_at_rank,
 };
-pub(super) use self::watchers::{answer_watcher, unwatch, watch};
+pub(super) use self::watchers::{unwatch, watch, write_watch_reply};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
@@ -50,13 +51,13 @@ use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, WaitCondition, queue_id_of};
 use crate::calls::{Outcome, atomicity};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{Waiter, record_name, wakeup_token};
+use crate::state::waiters::{Waiter, waiter_record_name, wakeup_token};
 
-/// The size limit of a blocked command in bytes, from cluster version 4 on and before it.
+/// The size limits of a blocked command in bytes: the current one, and the one before cluster version 4.
 const COMMAND_BYTES_MAX: usize = 256 << 10;
 const LEGACY_COMMAND_BYTES_MAX: usize = 64 << 10;
 
-/// The limit on the bytes copied to a stream's blocked readers in one call. Further readers are served when they renew.
+/// The most bytes that one call copies to a stream's blocked readers. The rest are served when they renew their waits.
 const STREAM_COPY_BYTES_MAX: i64 = 16 << 20;
 
 /// The limit on the bytes that serving blocked clients may add in one call. In a chain of `BLMOVE`s, each client's
@@ -76,15 +77,15 @@ pub(super) fn handle_block(
     if step == b"PUSH" && may_return {
         return push_back::push_back(space, command, reply);
     }
-    if let (JOIN_STEP, [join_info, command @ ..]) = (step, command)
+    if let (JOIN_SUBCOMMAND, [join_info, command @ ..]) = (step, command)
         && space.rules().serves_guests()
     {
         return join_transaction(space, id, join_info, command, reply);
     }
-    if id.len() > ID_BYTES_MAX || !Call::resolve(space, command).blocks(space) {
+    if id.len() > ID_BYTES_MAX || !Call::from_args(space, command).may_block(space) {
         return Err(SYNTAX);
     }
-    let name = record_name(id);
+    let name = waiter_record_name(id);
     let reserved = reservations::claim_reserved_keys(space, &name, command);
     let outcome = run_subcommand(space, step, &name, command, reply);
     reservations::release(space, &name, reserved);
@@ -110,7 +111,7 @@ fn run_subcommand(
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(static_error(signal::WAIT_FORGOTTEN));
         }
-        // A client waiting to join another's transaction is cancelled, not renewed, because its invitation is stale by now.
+        // A wait to share another client's transaction is cancelled instead of renewed, as the offer is outdated by now.
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() && !waiter.has_joined_transaction() => {
             return renew_wait(space, name, waiter, reply);
         }
@@ -151,30 +152,30 @@ fn start_wait(
     if call.len() > COMMAND_BYTES_MAX {
         return Err(static_error("ERR the keys to wait for exceed 256 KiB"));
     }
-    ensure_capacity(space, &queues)?;
+    ensure_queue_capacity(space, &queues)?;
     let waiter = Waiter { deadline, queues, stream_ids, call, ..Waiter::default() };
     enqueue_and_reply(space, name, waiter, reply);
     Ok(())
 }
 
-/// Queues a blocked client to be served by another client's transaction, or replies null if none will (`BLOCK JOIN`).
+/// Queues a blocked client so that another client's transaction runs its pop too, or replies null if none will.
 fn join_transaction(
     space: &mut Keyspace<'_>,
     id: &[u8],
-    join_info: &[u8],
+    txn_join_info: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let (name, call) = (record_name(id), call_of(command));
-    let is_long = id.len() > ID_BYTES_MAX || join_info.len() + call.len() > COMMAND_BYTES_MAX;
+    let (name, call) = (waiter_record_name(id), call_of(command));
+    let is_long = id.len() > ID_BYTES_MAX || txn_join_info.len() + call.len() > COMMAND_BYTES_MAX;
     if is_long || command.is_empty() || space.record(&name).is_some() {
         return Err(SYNTAX);
     }
-    match shared_pops::enqueue_joining_waiter(space, &name, join_info, command)? {
+    match shared_pops::enqueue_to_join_txn(space, &name, txn_join_info, command)? {
         Some(queue_id) => {
-            let (queues, join_info) = (vec![queue_id], join_info.to_vec());
+            let (queues, txn_join_info) = (vec![queue_id], txn_join_info.to_vec());
             let joiner =
-                Waiter { deadline: u64::MAX, queues, join_info, call, ..Waiter::default() };
+                Waiter { deadline: u64::MAX, queues, txn_join_info, call, ..Waiter::default() };
             enqueue_and_reply(space, &name, joiner, reply);
         }
         None => reply.null_array(),
@@ -184,7 +185,7 @@ fn join_transaction(
 
 fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Reply) -> Outcome {
     let attempt =
-        if space.now_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::Last };
+        if space.now_ms() < waiter.deadline { WaitAttempt::Retry } else { WaitAttempt::TimedOut };
     if retry_waiter(space, &waiter, attempt, reply)? {
         remove_waiter(space, name, &waiter);
     } else {
@@ -215,7 +216,7 @@ pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
     }
 }
 
-/// Serves the waiters of one key while it has elements. `before`: the size of the tables when the call began to serve.
+/// Serves the clients blocked on `key` while it has elements. `before`: the keys' memory use when serving began.
 fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, serial: &mut u32) {
     let (queue_id, mut rank) = (queue_id_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().v3_memory_bytes() + STREAM_COPY_BYTES_MAX;
@@ -228,13 +229,13 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
     {
         *serial += 1;
         let ready = DatabaseKey { database: space.scope.database, key };
-        let origin = push_back::capture_pop_origin(space, key, queue_id, *serial);
+        let popped_from = push_back::capture_pop_origin(space, key, queue_id, *serial);
         space.in_scope(slot, Scope::default(), |space| {
             let has_ended = waiter.is_none_or(|waiter| {
-                maybe_serve_waiter(space, &name, Waiter { origin, ..waiter }, ready)
+                maybe_serve_waiter(space, &name, Waiter { popped_from, ..waiter }, ready)
             });
             // A wait queue in a fully locked slot cannot be changed, so finished waiters keep their positions.
-            if has_ended && space.tables().serves(Slot::of_key(key)) {
+            if has_ended && space.tables().serves_slot(Slot::of_key(key)) {
                 dequeue(space, &name, &[queue_id]);
             } else {
                 rank += 1;
@@ -257,7 +258,7 @@ fn maybe_serve_waiter(
             shared_pops::serve_or_reply_null(space, name, waiter);
             return true;
         }
-        true if watchers::is_watcher(&waiter) => {
+        true if watchers::is_cross_group_waiter(&waiter) => {
             watchers::wake_watcher(space, name, waiter, ready);
             return false;
         }
@@ -266,7 +267,7 @@ fn maybe_serve_waiter(
     };
     if !matches!(tried, Ok(true)) {
         if matches!(tried, Err(Failure::Locked)) && space.rules().locks_keys() {
-            reservations::reserve(space, name, LOWEST_PRIORITY, ready, LockMode::Exclusive);
+            reservations::reserve_key(space, name, LOWEST_PRIORITY, ready, LockMode::Exclusive);
         }
         if tried.is_err() {
             // Ask the blocked client to renew its wait immediately. The renewal waits for the lock and retries the command.

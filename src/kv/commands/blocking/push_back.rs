@@ -10,29 +10,29 @@ use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 
 use super::records::{RECORD_TTL_MS, locate_queue};
-use crate::calls::arguments::{End, is_arg};
+use crate::calls::arguments::{CollectionEnd, is_arg};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::queue_id_of;
 use crate::calls::{Args, Outcome};
-use crate::state::waiters::{PopOrder, PopOrigin, Waiter};
+use crate::state::waiters::{PopOrder, PoppedKeyState, Waiter};
 
 /// The number of pushed-back elements at one end of a list whose original order is preserved.
-const TRACKED_ELEMENTS_MAX: usize = 1_024;
+const ORDERED_PUSH_BACKS_MAX: usize = 1_024;
 
 /// A list element that was pushed back after its client disconnected.
 #[derive(Clone, Copy)]
-struct ReturnedElement {
+struct PushedBackElement {
     popped_at: PopOrder,
-    returned_at: PopOrder,
+    pushed_back_at: PopOrder,
     hash: u64,
 }
 
-/// Pushes back the popped elements of an undelivered reply that the group no longer stores (`BLOCK PUSH`).
+/// Puts back popped elements that never reached their client, once the group no longer stores the pop's reply.
 pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let call = Call::resolve(space, command);
+    let call = Call::from_args(space, command);
     match call.id() {
         Some(Id::LPUSH | Id::RPUSH | Id::ZADD) => call.run(space, reply),
         _ => Err(SYNTAX),
@@ -42,33 +42,39 @@ pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut
 /// Undoes a blocked client's completed pop. Returns false and changes nothing if no element was popped, the command ran
 /// under `ONCE`, or the key has since changed its type or group.
 pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
-    let Call { scope, args: all, command: Some(command) } = Call::resolve(space, command) else {
+    let Call { scope, args: all, command: Some(command) } = Call::from_args(space, command) else {
         return false;
     };
     let (args, texts) = (Args { command, all }, reply_strings(&waiter.reply));
     let (key, end, elements) = match (args.id(), &texts[..]) {
         (Id::BLPOP | Id::BRPOP, [key, elements @ ..]) => {
-            (*key, Some(End::last_if(args.id() == Id::BRPOP)), elements)
+            (*key, Some(CollectionEnd::from_is_last(args.id() == Id::BRPOP)), elements)
         }
         (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
-            (*key, Some(End::last_if(side.is_some_and(|it| is_arg(it, "RIGHT")))), elements)
+            (
+                *key,
+                Some(CollectionEnd::from_is_last(side.is_some_and(|it| is_arg(it, "RIGHT")))),
+                elements,
+            )
         }
         (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
-        (Id::BLMOVE, [_]) => (args[1], Some(End::last_if(is_arg(args[3], "RIGHT"))), &texts[..]),
-        (Id::BRPOPLPUSH, [_]) => (args[1], Some(End::Last), &texts[..]),
+        (Id::BLMOVE, [_]) => {
+            (args[1], Some(CollectionEnd::from_is_last(is_arg(args[3], "RIGHT"))), &texts[..])
+        }
+        (Id::BRPOPLPUSH, [_]) => (args[1], Some(CollectionEnd::Last), &texts[..]),
         _ => return false,
     };
     let (slot, kind) =
         (Slot::of_key(key), if end.is_some() { Kind::List } else { Kind::SortedSet });
     let queue_id = queue_id_of(kind, scope.database, key);
-    let source = waiter.origin.unwrap_or_default();
+    let source = waiter.popped_from.unwrap_or_default();
     let expiry = if source.queue_id == queue_id { source.expiry } else { 0 };
     space.has_lock_conflict |=
         args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
             || space.in_scope(slot, scope, |space| space.check_key_locks(args).is_err());
-    space.tables().serves(slot)
+    space.tables().serves_slot(slot)
         && space.in_scope(slot, scope, |space| {
             if space.collection(key, kind).is_err() || !undo_move(space, args, elements) {
                 return false;
@@ -78,7 +84,7 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
                 return true;
             }
             let is_restored = match end {
-                Some(end) => return_to_list(space, key, queue_id, end, elements, source.order),
+                Some(end) => return_to_list(space, key, queue_id, end, elements, source.pop_order),
                 None => return_to_sorted_set(space, key, elements),
             };
             if is_new && expiry != 0 {
@@ -113,22 +119,24 @@ fn return_to_list(
     space: &mut Keyspace<'_>,
     key: &[u8],
     queue_id: u64,
-    end: End,
+    end: CollectionEnd,
     elements: &[&[u8]],
     popped_at: PopOrder,
 ) -> bool {
-    let is_last = end == End::Last;
+    let is_last = end == CollectionEnd::Last;
     let name = [&locate_queue(queue_id).1[..], &[u8::from(is_last)]].concat();
-    let mut run = returned_elements(space, &name, key, is_last);
-    let earlier =
-        run.iter().take_while(|it| it.popped_at < popped_at && popped_at < it.returned_at).count();
+    let mut run = pushed_back_elements(space, &name, key, is_last);
+    let earlier = run
+        .iter()
+        .take_while(|it| it.popped_at < popped_at && popped_at < it.pushed_back_at)
+        .count();
     let mut command = vec![if is_last { b"RPUSH" } else { &b"LPUSH"[..] }, key];
     command.extend(elements.iter().rev());
     if space.call(&command, &mut Reply::default()).is_err() {
         return false;
     }
     if earlier > 0 {
-        _ = space.modify(key, Kind::List, |list| {
+        _ = space.modify_collection(key, Kind::List, |list| {
             list.remove_range(end.rank_range(elements.len(), list.len()));
             for (depth, element) in (earlier..).zip(elements) {
                 list.insert(if is_last { list.len() - depth } else { depth }, element);
@@ -136,50 +144,53 @@ fn return_to_list(
         });
     }
     let put_back = pop_order(space, 0);
-    let to_record =
-        |value: &&[u8]| ReturnedElement { popped_at, returned_at: put_back, hash: hash_of(value) };
-    run.splice(earlier..earlier, elements.iter().take(TRACKED_ELEMENTS_MAX).map(to_record));
-    let words = run.iter().take(TRACKED_ELEMENTS_MAX);
+    let to_record = |value: &&[u8]| PushedBackElement {
+        popped_at,
+        pushed_back_at: put_back,
+        hash: element_hash(value),
+    };
+    run.splice(earlier..earlier, elements.iter().take(ORDERED_PUSH_BACKS_MAX).map(to_record));
+    let words = run.iter().take(ORDERED_PUSH_BACKS_MAX);
     let words =
-        words.flat_map(|it| it.popped_at.into_iter().chain(it.returned_at).chain([it.hash]));
+        words.flat_map(|it| it.popped_at.into_iter().chain(it.pushed_back_at).chain([it.hash]));
     let record: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
     space.put_record(&name, &record, space.now_ms() + RECORD_TTL_MS);
     true
 }
 
 /// Lists the elements pushed back for disconnected clients that are still at one end of a list, outermost first.
-fn returned_elements(
+fn pushed_back_elements(
     space: &Keyspace<'_>,
     name: &[u8],
     key: &[u8],
     is_last: bool,
-) -> Vec<ReturnedElement> {
+) -> Vec<PushedBackElement> {
     let (Some(record), Ok(list)) = (space.record(name), space.collection(key, Kind::List)) else {
         return Vec::new();
     };
     let words: Vec<u64> =
         record.value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
-    let read = |words: &[u64; 7]| ReturnedElement {
+    let read = |words: &[u64; 7]| PushedBackElement {
         popped_at: [words[0], words[1], words[2]],
-        returned_at: [words[3], words[4], words[5]],
+        pushed_back_at: [words[3], words[4], words[5]],
         hash: words[6],
     };
-    let run: Vec<ReturnedElement> = words.as_chunks().0.iter().map(read).collect();
-    let ranks = End::last_if(is_last).rank_range(run.len(), list.len());
+    let run: Vec<PushedBackElement> = words.as_chunks().0.iter().map(read).collect();
+    let ranks = CollectionEnd::from_is_last(is_last).rank_range(run.len(), list.len());
     let hashes: Vec<u64> =
-        list.range_directed(ranks, is_last).map(|it| hash_of(it.value)).collect();
-    let is_still_there = |rest: &&[ReturnedElement]| {
+        list.range_directed(ranks, is_last).map(|it| element_hash(it.value)).collect();
+    let is_still_there = |rest: &&[PushedBackElement]| {
         rest.iter().map(|it| &it.hash).eq(hashes.iter().take(rest.len()))
     };
     (0..run.len()).map(|popped| &run[popped..]).find(is_still_there).unwrap_or_default().to_vec()
 }
 
-fn hash_of(value: &[u8]) -> u64 {
-    content_hash::of_bytes(0, &value[..value.len().min(HASHED_BYTES_MAX)]) ^ value.len() as u64
+fn element_hash(value: &[u8]) -> u64 {
+    content_hash::of_bytes(0, &value[..value.len().min(HASHED_PREFIX_BYTES)]) ^ value.len() as u64
 }
 
 /// The number of leading bytes hashed to identify a list element, which bounds the cost for large elements.
-const HASHED_BYTES_MAX: usize = 1_024;
+const HASHED_PREFIX_BYTES: usize = 1_024;
 
 /// Returns the strings and doubles of a reply, in order.
 pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
@@ -192,15 +203,18 @@ pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
     texts
 }
 
-/// Captures the key's state before a pop, so that the pop can be undone. `serial` numbers the waiters of one call.
+/// Captures a key's state so that a pop can be undone. `serial` numbers the blocked clients that one call serves.
 pub(super) fn capture_pop_origin(
     space: &Keyspace<'_>,
     key: &[u8],
     queue_id: u64,
     serial: u32,
-) -> Option<PopOrigin> {
-    let origin =
-        || PopOrigin { queue_id, expiry: space.expiry(key), order: pop_order(space, serial) };
+) -> Option<PoppedKeyState> {
+    let origin = || PoppedKeyState {
+        queue_id,
+        expiry: space.expiry(key),
+        pop_order: pop_order(space, serial),
+    };
     space.rules().returns_elements().then(origin)
 }
 

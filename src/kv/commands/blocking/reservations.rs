@@ -18,8 +18,8 @@ use crate::state::waiters::wakeup_token;
 /// The lowest lock priority, for a waiter whose start time is unknown.
 pub(super) const LOWEST_PRIORITY: u64 = u64::MAX;
 
-/// Reserves a key for the waiter `name`, with lock priority `rank`.
-pub(super) fn reserve(
+/// Locks a key for the blocked client `name`, so that no other command takes its element. `rank`: the lock's priority.
+pub(super) fn reserve_key(
     space: &mut Keyspace<'_>,
     name: &[u8],
     rank: u64,
@@ -49,7 +49,7 @@ pub(super) fn is_reserved_exclusively(space: &Keyspace<'_>, key: &[u8]) -> bool 
         && find_conflicting_lock(tables, lock(), |it| it.kind == LockKind::Reserved).is_some()
 }
 
-/// Lets a waiter's command use the keys that are reserved for it, and returns their slots.
+/// Lets a blocked client's command use the keys that are reserved for that client, and returns their slots.
 pub(super) fn claim_reserved_keys(
     space: &mut Keyspace<'_>,
     name: &[u8],
@@ -63,13 +63,13 @@ pub(super) fn claim_reserved_keys(
         leases::find_by_owner(space.tables(), key.slot()?, LockKind::Reserved, owner_id(name))
     };
     let (slots, ranks): (Vec<_>, Vec<_>) =
-        keys.into_iter().filter_map(own).map(|it| (it.home_slot, it.age_order)).unzip();
+        keys.into_iter().filter_map(own).map(|it| (it.record_slot, it.age_order)).unzip();
     space.key_usage.lock_requester.priority = ranks.first().copied();
-    space.key_usage.may_get_reservation = space.rules().waiter_awaits_one_lock();
+    space.key_usage.is_blocked_client = space.rules().waiter_awaits_one_lock();
     slots
 }
 
-/// Releases a waiter's reservations in `slots`, so that the next waiters are served.
+/// Releases the keys in `slots` that are reserved for a blocked client, so that the next clients are served.
 pub(super) fn release(
     space: &mut Keyspace<'_>,
     name: &[u8],
@@ -88,7 +88,7 @@ pub(super) fn release(
                 continue;
             };
             space.in_scope(slot, Scope::of(database), |space| {
-                // A missing key is treated as a stream, because only stream readers must be notified of a deletion.
+                // Signal a missing key as a stream, because only clients blocked on streams must be woken by a deletion.
                 let kind = space.entry(key).and_then(Entry::kind).unwrap_or(Kind::Stream);
                 space.signal_key_ready(key, kind);
             });

@@ -18,12 +18,14 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
-use sunstar_txn::guests::JoinRequest;
+use sunstar_txn::guests::JoinTxnRequest;
 
 use super::push_back::{capture_pop_origin, reply_strings};
 use super::reservations::{self, owner_id};
-use super::wait_queues::{deliver_reply, dequeue, enqueue_before, ensure_capacity, waiter_at_rank};
-use super::watchers::{end_lease, is_watcher};
+use super::wait_queues::{
+    deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
+};
+use super::watchers::{is_cross_group_waiter, suspend_watcher};
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX};
@@ -31,16 +33,18 @@ use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{Waiter, record_name};
+use crate::state::waiters::{Waiter, waiter_record_name};
 
 /// The limit on other blocked clients that one transaction serves. The transaction's first attempt assumes that every
 /// pop succeeds, so each failed pop wastes up to this many others.
 const EXTRA_WAITERS_MAX: usize = 128;
 
-/// A transaction stops serving other blocked clients at this total reply size, as its requests carry moved elements.
+/// The total reply size at which a transaction stops popping for further blocked clients. It is limited because the
+/// transaction's requests carry the moved elements.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The limit on blocked clients' earlier-listed keys that a transaction checks are empty. One client may exceed it.
+/// The most keys that a transaction checks for emptiness because blocked clients list them before the popped key. A
+/// single client may exceed this limit.
 const PRECEDING_KEYS_MAX: usize = 256;
 
 /// A blocking command that takes elements from a list or a sorted set.
@@ -54,7 +58,7 @@ struct BlockingPop<'a> {
 }
 
 /// The progress of a transaction that serves further clients blocked on the key that it popped from.
-struct SharedPop<'a> {
+struct MultiClientPop<'a> {
     /// The pop of the client that started the transaction.
     initiator_pop: BlockingPop<'a>,
     /// The keys that the transaction has found to hold nothing to pop.
@@ -67,32 +71,33 @@ struct SharedPop<'a> {
 
 /// Queues a client to share another client's transaction, just ahead of its existing queue entry, and returns the
 /// queue's ID. `None` if the key is not reserved for another client, or the existing entry is gone.
-pub(super) fn enqueue_joining_waiter(
+pub(super) fn enqueue_to_join_txn(
     space: &mut Keyspace<'_>,
     name: &[u8],
     join_info: &[u8],
     command: &[&[u8]],
 ) -> Result<Option<u64>, Failure> {
-    let (JoinRequest { watcher: (slot, id), .. }, pop) = JoinRequest::read(join_info)
+    let (JoinTxnRequest { wait_record: (slot, id), .. }, pop) = JoinTxnRequest::read(join_info)
         .zip(BlockingPop::parse(space, command))
         .filter(|(_, pop)| pop.preceding_keys.is_empty() && Slot::of_key(pop.source) == space.slot)
         .ok_or(SYNTAX)?;
-    let (queue_id, watcher) = (pop.queue_id(), record_name(id));
+    let (queue_id, watcher) = (pop.queue_id(), waiter_record_name(id));
     let source = DatabaseKey { database: pop.database, key: pop.source };
     if !reservations::is_reserved_exclusively(space, pop.source)
         || reservations::is_reserved(space, &watcher, source)
     {
         return Ok(None);
     }
-    ensure_capacity(space, &[queue_id])?;
+    ensure_queue_capacity(space, &[queue_id])?;
     Ok(enqueue_before(space, name, queue_id, slot, &watcher).then_some(queue_id))
 }
 
-/// Answers a client still waiting to join another's transaction: pops if no other key is needed, else replies null.
+/// Answers a blocked client that still waits to share another client's transaction. Runs its pop if that needs no other
+/// key, and otherwise replies null.
 pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], joiner: Waiter) {
     let command = arguments_of(&joiner.call).unwrap_or_default();
-    let is_alone = JoinRequest::read(&joiner.join_info)
-        .is_some_and(|join_info| join_info.earlier_keys.is_empty())
+    let is_alone = JoinTxnRequest::read(&joiner.txn_join_info)
+        .is_some_and(|join_info| join_info.keys_before_ready.is_empty())
         && BlockingPop::parse(space, &command).is_some_and(|pop| pop.destination.is_none())
         && !space.tables().is_slot_locked(space.slot);
     let served = is_alone.then(|| run_pop(space, &joiner, &command).ok()).flatten();
@@ -104,7 +109,7 @@ pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], joiner:
     deliver_reply(space, name, joiner, reply);
 }
 
-/// Handles `SERVE`: runs the pop of waiter `id`, releases its reservation, and serves the clients queued behind it.
+/// Runs the pop of blocked client `id`, releases the key reserved for it, and serves the clients queued behind it.
 pub(crate) fn pop_and_serve_waiters(
     space: &mut Keyspace<'_>,
     id: &[u8],
@@ -117,22 +122,23 @@ pub(crate) fn pop_and_serve_waiters(
     if Slot::of_key(initiator_pop.source) != space.slot {
         return Ok(());
     }
-    reservations::release(space, &record_name(id), [space.slot]);
+    reservations::release(space, &waiter_record_name(id), [space.slot]);
     // Treat the keys that the pop skipped as empty, because querying them again would cost another round trip.
     let has_passed = !initiator_pop.preceding_keys.is_empty()
         && reply_strings(&reply.bytes_from(start)).first() == Some(&initiator_pop.source);
     let passed_keys = initiator_pop.preceding_keys.iter().filter(|_| has_passed);
     let empty_keys = passed_keys.map(|key| key.to_vec()).collect();
     let scope = Scope::of(initiator_pop.database);
-    let lock_owner = owner_id(&record_name(id));
+    let lock_owner = owner_id(&waiter_record_name(id));
     let progress =
-        SharedPop { initiator_pop, empty_keys, lock_owner, served_count: 0, reply_bytes: 0 };
-    space.in_scope(space.slot, scope, |space| progress.run(space))
+        MultiClientPop { initiator_pop, empty_keys, lock_owner, served_count: 0, reply_bytes: 0 };
+    space.in_scope(space.slot, scope, |space| progress.serve_wait_queue(space))
 }
 
-impl SharedPop<'_> {
-    /// Serves the queue up to the first waiter that must run separately, which is handled when the call ends.
-    fn run(mut self, space: &mut Keyspace<'_>) -> Outcome {
+impl MultiClientPop<'_> {
+    /// Pops for the key's blocked clients in order. Stops at the first one that cannot share this transaction, which is
+    /// handled when the call ends.
+    fn serve_wait_queue(mut self, space: &mut Keyspace<'_>) -> Outcome {
         let (key, queue_id, mut rank) =
             (self.initiator_pop.source, self.initiator_pop.queue_id(), 0);
         while self.served_count < EXTRA_WAITERS_MAX
@@ -146,7 +152,7 @@ impl SharedPop<'_> {
                 continue;
             };
             if owner_id(&name) == self.lock_owner {
-                space.in_scope(slot, space.scope, |space| end_lease(space, &name, waiter));
+                space.in_scope(slot, space.scope, |space| suspend_watcher(space, &name, waiter));
                 rank += 1;
                 continue;
             }
@@ -154,10 +160,10 @@ impl SharedPop<'_> {
                 break;
             }
             let savepoint = space.state_mut().savepoint();
-            match self.serve(space, &name, waiter) {
+            match self.serve_waiter(space, &name, waiter) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(failure) if failure.is_limit() => return Err(failure),
+                Err(failure) if failure.is_limit_error() => return Err(failure),
                 // Undo only this waiter's pop, so that served clients keep their replies. The waiter sees the error
                 // when it retries.
                 Err(_) => {
@@ -169,21 +175,21 @@ impl SharedPop<'_> {
         Ok(())
     }
 
-    /// Serves a blocked client that has joined this transaction, or pops only from this key. Returns whether it was served.
-    fn serve(
+    /// Serves a blocked client if it has joined this transaction or needs only this key. Returns whether it was served.
+    fn serve_waiter(
         &mut self,
         space: &mut Keyspace<'_>,
         name: &[u8],
         waiter: Waiter,
     ) -> Result<bool, Failure> {
-        let command = arguments_of(&waiter.call).filter(|_| !is_watcher(&waiter));
+        let command = arguments_of(&waiter.call).filter(|_| !is_cross_group_waiter(&waiter));
         let Some((pop, command)) =
             command.as_deref().and_then(|it| Some((BlockingPop::parse(space, it)?, it)))
         else {
             return Ok(false);
         };
-        let join_request = JoinRequest::read(&waiter.join_info);
-        let earlier = join_request.map(|it| it.earlier_keys).unwrap_or_default();
+        let join_request = JoinTxnRequest::read(&waiter.txn_join_info);
+        let earlier = join_request.map(|it| it.keys_before_ready).unwrap_or_default();
         if (pop.source, pop.database) != (self.initiator_pop.source, self.initiator_pop.database)
             || !pop.preceding_keys.is_empty()
             || pop.destination.is_some() && !waiter.has_joined_transaction()
@@ -193,13 +199,13 @@ impl SharedPop<'_> {
         }
         self.served_count += 1;
         let serial = u32::try_from(self.served_count).expect("there are few");
-        let origin = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
+        let popped_from = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
         let reply = run_pop(space, &waiter, command)?;
         self.reply_bytes += reply.len();
         if let Some(destination) = pop.destination {
             self.empty_keys.remove(destination);
         }
-        deliver_reply(space, name, Waiter { origin, ..waiter }, reply);
+        deliver_reply(space, name, Waiter { popped_from, ..waiter }, reply);
         Ok(true)
     }
 
@@ -226,25 +232,29 @@ impl SharedPop<'_> {
     }
 }
 
-/// Runs a blocked client's pop and returns the reply. A client that joined the transaction also loses its other queue
-/// entry.
+/// Runs a blocked client's pop and returns the reply. A client that joined this transaction is queued twice, so its
+/// original wait queue entry is removed too.
 fn run_pop(
     space: &mut Keyspace<'_>,
     waiter: &Waiter,
     command: &[&[u8]],
 ) -> Result<Vec<u8>, Failure> {
     let mut reply = space.new_waiter_reply(Vec::new());
-    space.wait_attempt = WaitAttempt::Last;
+    space.wait_attempt = WaitAttempt::TimedOut;
     space.call(command, &mut reply)?;
-    if let Some(JoinRequest { watcher: (slot, id), .. }) = JoinRequest::read(&waiter.join_info) {
-        space.in_scope(slot, space.scope, |space| dequeue(space, &record_name(id), &waiter.queues));
+    if let Some(JoinTxnRequest { wait_record: (slot, id), .. }) =
+        JoinTxnRequest::read(&waiter.txn_join_info)
+    {
+        space.in_scope(slot, space.scope, |space| {
+            dequeue(space, &waiter_record_name(id), &waiter.queues);
+        });
     }
     Ok(reply.into_bytes())
 }
 
 impl<'a> BlockingPop<'a> {
     fn parse(space: &Keyspace<'_>, command: &'a [&'a [u8]]) -> Option<Self> {
-        let call = Call::resolve(space, command);
+        let call = Call::from_args(space, command);
         let id =
             call.command.filter(|it| it.has(Flags::BLOCKING) && it.arity_ok(call.args.len()))?.id;
         let kind = match id {

@@ -13,7 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, wakeup_token};
 
-/// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
+/// How often a gateway must renew a blocked client's wait, and how long the wait lasts without that, in ms.
 const RENEWAL_INTERVAL_MS: u64 = 1_000;
 const LEASE_MS: u64 = 3_000;
 
@@ -21,7 +21,7 @@ const LEASE_MS: u64 = 3_000;
 const QUEUE_LEN_MAX: usize = 65_536;
 
 /// Drops a few dead waiters from each wait queue, and fails if a queue is still full.
-pub(super) fn ensure_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64]) -> Outcome {
+pub(super) fn ensure_queue_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64]) -> Outcome {
     for &queue_id in queue_ids {
         // Waiters whose clients died must not pile up at a key that nobody pushes to.
         for _ in 0..2 {
@@ -72,7 +72,7 @@ pub(super) fn enqueue_before(
     let (member, (slot, queue_id)) =
         (encode_queue_member(space.slot, name), locate_queue(queue_id));
     let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&queue_id));
-    // The scores of ordinary waiters are at least 1 apart, so this one falls between two of them.
+    // The queue is a sorted set whose ordinary scores are at least 1 apart, so this score falls between two waiters.
     cursor.edit(Kind::SortedSet, |queue_id| queue_id.set_score(&member, score - 0.5));
     true
 }
@@ -80,11 +80,11 @@ pub(super) fn enqueue_before(
 /// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
 pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
     dequeue(space, name, &waiter.queues);
-    let mut waiter = Waiter { queues: Vec::new(), join_info: Vec::new(), reply, ..waiter };
+    let mut waiter = Waiter { queues: Vec::new(), txn_join_info: Vec::new(), reply, ..waiter };
     space.put_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
     let token = wakeup_token(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
-        // The reply does not fit a frame, so the client is asked to renew immediately and fetch it.
+        // The reply does not fit a frame, so ask the blocked client to renew its wait at once, which fetches the reply.
         waiter.reply = WaitNotice { token, pause_ms: 0 }.encode();
     }
     space.state_mut().wakeups.push((token, waiter.reply));
@@ -92,13 +92,13 @@ pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waite
 
 /// Returns the ID of the extra queue that lists all of a slot's cross-group waiters. Locks and wait queues hash keys
 /// differently, so a key's queue cannot be found from its lock.
-pub(super) fn slot_queue_id(slot: Slot) -> u64 {
+pub(super) fn cross_group_queue_id(slot: Slot) -> u64 {
     slot.number().into()
 }
 
 /// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
 pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
-    tables.live_entry(slot, Name::of_record(&locate_queue(slot_queue_id(slot)).1)).is_some()
+    tables.live_entry(slot, Name::of_record(&locate_queue(cross_group_queue_id(slot)).1)).is_some()
 }
 
 /// Returns the time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
@@ -114,7 +114,7 @@ pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Wait
 pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], queue_ids: &[u64]) {
     let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
     for (slot, queue_id) in queue_ids.iter().copied().map(locate_queue) {
-        if tables.serves(slot) {
+        if tables.serves_slot(slot) {
             let mut cursor = tables.live_cursor(slot, Name::of_record(&queue_id));
             cursor.edit(Kind::SortedSet, |queue_id| queue_id.remove(&member));
         }
@@ -129,12 +129,12 @@ pub(super) fn waiter_at_rank(
 ) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
     let members = find_queue(space, queue_id)?;
     let member = members.range(rank..rank + 1).next()?.name;
-    let (slot, name, waiter) = waiter_for_member(space.tables(), queue_id, member)?;
+    let (slot, name, waiter) = decode_queue_member(space.tables(), queue_id, member)?;
     Some((slot, name.to_vec(), waiter))
 }
 
 /// Decodes a wait queue member into its slot and name, and the waiter if it is still waiting.
-pub(super) fn waiter_for_member<'m>(
+pub(super) fn decode_queue_member<'m>(
     tables: &SlotTables,
     queue_id: u64,
     member: &'m [u8],

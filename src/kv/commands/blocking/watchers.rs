@@ -14,26 +14,29 @@ use sunstar_txn::locks::{KEY_READY_PREFIX, LOCKS_COMMAND, WaitNotice};
 
 use super::records::{ID_BYTES_MAX, locate_queue};
 use super::reservations;
-use super::wait_queues::{enqueue, ensure_capacity, next_renewal, remove_waiter, slot_queue_id};
+use super::wait_queues::{
+    cross_group_queue_id, enqueue, ensure_queue_capacity, next_renewal, remove_waiter,
+};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::key_usage::{KeyUsage, LockRole};
+use crate::calls::key_usage::{KeyUsage, LockBehavior};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
 use crate::calls::{Args, Outcome};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{PausedWaitQueue, Waiter, record_name, wakeup_token};
+use crate::state::waiters::{PausedWaitQueue, Waiter, waiter_record_name, wakeup_token};
 
 /// A blocking command, restricted to the client's keys in this group.
-struct WatchedCommand<'a> {
+struct BlockedCommand<'a> {
     start: u64,
     call: Call<'a>,
     kind: Kind,
     keys: Vec<&'a [u8]>,
 }
 
-/// Begins or renews this group's share of a cross-group wait (`LOCKS WATCH`). Returns the index of a key now reserved.
+/// Begins or renews the wait, on this group's keys, of a client blocked across groups. Returns the index of the key now
+/// reserved for it, if any.
 ///
 /// The final call (`is_last`) waits for locks, because a transaction may have committed a push before the client's timeout.
 pub(crate) fn watch(
@@ -43,16 +46,16 @@ pub(crate) fn watch(
     is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
-    let watch = WatchedCommand::parse(space, start_time, command);
+    let watch = BlockedCommand::parse(space, start_time, command);
     let watch = watch.filter(|_| id.len() <= ID_BYTES_MAX).ok_or(MALFORMED)?;
-    let (name, slots) = (record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
+    let (name, slots) = (waiter_record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
     let queue_ids =
         watch.keys.iter().map(|key| queue_id_of(watch.kind, watch.call.scope.database, key));
-    let mut queues: Vec<_> = queue_ids.chain(slots.clone().map(slot_queue_id)).collect();
+    let mut queues: Vec<_> = queue_ids.chain(slots.clone().map(cross_group_queue_id)).collect();
     queues.dedup();
     slots.clone().try_for_each(|slot| space.check_slot_served(slot))?;
     if space.record(&name).is_none() {
-        ensure_capacity(space, &queues)?;
+        ensure_queue_capacity(space, &queues)?;
     }
     if space.tables().has_locks() {
         reservations::release(space, &name, slots);
@@ -66,14 +69,17 @@ pub(crate) fn watch(
         watch.check_key_locks(space)?;
     }
     let call = [call_of([LOCKS_COMMAND, &start_time.to_le_bytes()]), call_of(command)].concat();
-    let deadline =
-        if ready.is_some_and(|at| watch.reservation_ends_lease(space, at)) { 0 } else { u64::MAX };
+    let deadline = if ready.is_some_and(|at| watch.stops_waiting_on_reserve(space, at)) {
+        0
+    } else {
+        u64::MAX
+    };
     enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
     Ok(ready)
 }
 
-/// Writes the reply to `LOCKS WATCH`. `left_ms` is the client's remaining timeout.
-pub(crate) fn answer_watcher(
+/// Tells a client blocked across groups which key is ready, or when to renew. `left_ms`: its remaining timeout.
+pub(crate) fn write_watch_reply(
     space: &Keyspace<'_>,
     id: &[u8],
     left_ms: u64,
@@ -83,15 +89,17 @@ pub(crate) fn answer_watcher(
     let pause_ms = left_ms.min(next_renewal(space.now_ms()) - space.now_ms());
     let pause_ms = pause_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
     reply.push_raw(&match ready {
-        Some(position) => reserved_notice(space, id, position),
-        None => WaitNotice { token: wakeup_token(&record_name(id)), pause_ms }.encode(),
+        Some(position) => key_reserved_notice(space, id, position),
+        None => WaitNotice { token: wakeup_token(&waiter_record_name(id)), pause_ms }.encode(),
     });
 }
 
-/// Ends this group's share of a cross-group wait, and releases the keys reserved for it (`LOCKS UNWATCH`).
+/// Ends the wait, on this group's keys, of a client blocked across groups, and releases the keys reserved for it.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
-    let name = record_name(id);
-    let Some(waiter) = Waiter::find(space.tables(), space.slot, &name).filter(is_watcher) else {
+    let name = waiter_record_name(id);
+    let Some(waiter) =
+        Waiter::find(space.tables(), space.slot, &name).filter(is_cross_group_waiter)
+    else {
         return;
     };
     remove_waiter(space, &name, &waiter);
@@ -100,7 +108,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
     }
 }
 
-pub(super) fn is_watcher(waiter: &Waiter) -> bool {
+pub(super) fn is_cross_group_waiter(waiter: &Waiter) -> bool {
     take_argument(&mut &waiter.call[..]) == Some(LOCKS_COMMAND)
 }
 
@@ -117,7 +125,7 @@ pub(super) fn wake_watcher(
     let args = arguments_of(&waiter.call).unwrap_or_default();
     let [_, mut start_time, ref command @ ..] = args[..] else { return };
     let Some(watch) = take_word(&mut start_time)
-        .and_then(|start_time| WatchedCommand::parse(space, start_time, command))
+        .and_then(|start_time| BlockedCommand::parse(space, start_time, command))
     else {
         return;
     };
@@ -127,21 +135,21 @@ pub(super) fn wake_watcher(
         return;
     };
     watch.reserve(space, name, at);
-    let notice = reserved_notice(space, name, at);
+    let notice = key_reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
-    if watch.reservation_ends_lease(space, at) {
-        end_lease(space, name, waiter);
+    if watch.stops_waiting_on_reserve(space, at) {
+        suspend_watcher(space, name, waiter);
     }
 }
 
-/// Ends a cross-group waiter's lease. The waiter keeps its queue positions, but is skipped.
-pub(super) fn end_lease(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
+/// Stops serving a client blocked across groups. It keeps its positions in the wait queues, but is skipped.
+pub(super) fn suspend_watcher(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
     space.record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
 }
 
-impl<'a> WatchedCommand<'a> {
+impl<'a> BlockedCommand<'a> {
     fn parse(space: &Keyspace<'_>, start: u64, command: &'a [&'a [u8]]) -> Option<Self> {
-        let call = Call::resolve(space, command);
+        let call = Call::from_args(space, command);
         let command =
             call.command.filter(|it| it.has(Flags::BLOCKING) && it.arity_ok(call.args.len()))?;
         let kind = match command.id {
@@ -152,14 +160,14 @@ impl<'a> WatchedCommand<'a> {
         Some(Self { start, call, kind, keys: Args { command, all: call.args }.keys().collect() })
     }
 
-    /// Returns whether the command consumes elements, and so needs an exclusive reservation.
+    /// Returns whether the blocking command consumes elements, so that its key must be reserved for it alone.
     fn consumes(&self) -> bool {
         !self.call.is_read_only()
     }
 
     /// Returns whether the client stops waiting on its other keys once key `at` is reserved for it. A pop prefers keys
     /// listed earlier, so it must stay eligible for those.
-    fn reservation_ends_lease(&self, space: &Keyspace<'_>, at: usize) -> bool {
+    fn stops_waiting_on_reserve(&self, space: &Keyspace<'_>, at: usize) -> bool {
         self.consumes() && (at == 0 || self.kind == Kind::Stream || !space.rules().serves_guests())
     }
 
@@ -176,7 +184,7 @@ impl<'a> WatchedCommand<'a> {
         })
     }
 
-    /// Fails if one of the keys is locked, except by a reservation for a more recent waiter.
+    /// Fails if one of the command's keys is locked. Reservations for clients that blocked later do not count.
     fn check_key_locks(&self, space: &mut Keyspace<'_>) -> Outcome {
         space.key_usage.lock_requester.priority = Some(self.start);
         self.keys.iter().try_for_each(|key| {
@@ -188,7 +196,7 @@ impl<'a> WatchedCommand<'a> {
 
     fn reserve(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
         let key = DatabaseKey { database: self.call.scope.database, key: self.keys[at] };
-        reservations::reserve(space, name, self.start, key, LockMode::new(!self.consumes()));
+        reservations::reserve_key(space, name, self.start, key, LockMode::new(!self.consumes()));
         if self.kind != Kind::Stream && space.rules().serves_guests() {
             let DatabaseKey { database, key } = key;
             let queue_id = queue_id_of(self.kind, database, key);
@@ -207,8 +215,9 @@ impl<'a> WatchedCommand<'a> {
             (std::mem::take(&mut space.ready_keys), space.adds_data, space.state().lookups.get());
         (space.wait_attempt, space.stream_positions) = (WaitAttempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
-        let (outcome, _) = space
-            .with_key_usage(KeyUsage::new(LockRole::Exempt), |space| space.call(&args, &mut reply));
+        let (outcome, _) = space.with_key_usage(KeyUsage::new(LockBehavior::Exempt), |space| {
+            space.call(&args, &mut reply)
+        });
         space.state_mut().roll_back(savepoint);
         space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
         (space.ready_keys, space.adds_data) = (before.0, before.1);
@@ -225,8 +234,8 @@ pub(super) fn can_join_txn(name: &[u8]) -> bool {
     name.ends_with(JOINABLE_ID_SUFFIX.as_bytes())
 }
 
-/// Encodes the notice to a watcher that the key at `position` is reserved for it.
-fn reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
+/// Encodes the message that tells a client blocked across groups that its key at `position` is reserved for it.
+fn key_reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
     let can_share = space.rules().serves_guests() && can_join_txn(name);
     let head = if can_share { FIRST_WAITER_PREFIX } else { KEY_READY_PREFIX };
     [head, format!("{position}\r\n").as_bytes()].concat()

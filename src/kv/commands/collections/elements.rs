@@ -50,7 +50,7 @@ pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 
 /// Handles `HDEL`, `SREM` and `ZREM`.
 pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.modify(args[1], kind_of(args.id()), |collection| {
+    reply.count(space.modify_collection(args[1], kind_of(args.id()), |collection| {
         args[2..].iter().filter(|name| collection.remove(name)).count()
     })?);
     Ok(())
@@ -123,9 +123,9 @@ pub(super) fn reply_list<'a>(
 ) -> Outcome {
     if !with_values {
         reply.array(count);
-        return elements.try_for_each(|element| reply.element(element.name));
+        return elements.try_for_each(|element| reply.checked_bulk(element.name));
     }
-    reply.pairs(count);
+    reply.pair_array(count);
     elements.try_for_each(|element| {
         reply.array(2);
         reply_pair(reply, kind, element)
@@ -133,8 +133,8 @@ pub(super) fn reply_list<'a>(
 }
 
 pub(super) fn reply_members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
-    reply.set(set.len());
-    set.iter().try_for_each(|member| reply.element(member.name))
+    reply.set_header(set.len());
+    set.iter().try_for_each(|member| reply.checked_bulk(member.name))
 }
 
 /// Writes a name and its value or score.
@@ -182,11 +182,11 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     reply.bulk(cursor.to_string().as_bytes());
     reply.array(found.len() * if names_only { 1 } else { 2 });
     for element in found {
-        reply.element(element.name)?;
+        reply.checked_bulk(element.name)?;
         match kind {
             _ if names_only => {}
-            Kind::Hash => reply.element(element.value)?,
-            Kind::SortedSet => reply.element(float::text(element.score()).as_bytes())?,
+            Kind::Hash => reply.checked_bulk(element.value)?,
+            Kind::SortedSet => reply.checked_bulk(float::text(element.score()).as_bytes())?,
             _ => {}
         }
     }

@@ -43,7 +43,7 @@ pub(crate) const fn handler(id: HashCommand) -> Handler {
 /// Handles `HSET` and `HMSET`.
 fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, []) = args[2..].as_chunks() else { return Err(wrong_arity(args[0])) };
-    let added = space.modify(args[1], Hash, |hash| {
+    let added = space.modify_collection(args[1], Hash, |hash| {
         pairs.iter().filter(|[field, value]| hash.put(field, value)).count()
     })?;
     match args.id() {
@@ -54,8 +54,8 @@ fn hset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 fn hsetnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_new =
-        space.modify(args[1], Hash, |it| !it.contains(args[2]) && it.put(args[2], args[3]))?;
+    let is_new = space
+        .modify_collection(args[1], Hash, |it| !it.contains(args[2]) && it.put(args[2], args[3]))?;
     reply.integer(is_new.into());
     Ok(())
 }
@@ -74,10 +74,10 @@ fn hget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 /// Handles `HGETDEL key FIELDS numfields field…`. As in Redis, the key's type is checked before the arguments.
 fn hgetdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.modify(args[1], Hash, |hash| {
+    space.modify_collection(args[1], Hash, |hash| {
         let fields = fields::parse_fields(args.all)?;
         reply.array(fields.len());
-        // An oversized reply is a limit error, which rolls back the removals.
+        // Fields can be removed while replying, because an oversized reply rolls back the whole command.
         fields.iter().try_for_each(|field| {
             reply.maybe_bulk(hash.get(field));
             hash.remove(field);
@@ -100,15 +100,15 @@ fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         _ => reply.array(hash.len()),
     }
     hash.iter().try_for_each(|field| match args.id() {
-        Id::HKEYS => reply.element(field.name),
-        Id::HVALS => reply.element(field.value),
+        Id::HKEYS => reply.checked_bulk(field.name),
+        Id::HVALS => reply.checked_bulk(field.value),
         _ => elements::reply_pair(reply, Hash, field),
     })
 }
 
 fn hincrby(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = parse_int(args[3])?;
-    space.modify(args[1], Hash, |hash| {
+    space.modify_collection(args[1], Hash, |hash| {
         let current = hash.get(args[2]).map_or(Some(0), number::to_i64);
         let current = current.ok_or(static_error("ERR hash value is not an integer"))?;
         let overflow = static_error("ERR increment or decrement would overflow");
@@ -126,7 +126,7 @@ fn hincrbyfloat(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         return Err(static_error("ERR value is NaN or Infinity"));
     }
     let by = Decimal::parse(args[3]).ok_or(NOT_A_FLOAT)?;
-    space.modify(args[1], Hash, |hash| {
+    space.modify_collection(args[1], Hash, |hash| {
         let current = hash.get(args[2]).unwrap_or(b"0");
         if number::is_infinite(current) {
             return Err(NOT_FINITE_ERROR);

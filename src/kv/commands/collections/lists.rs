@@ -6,7 +6,7 @@ use sunstar_store::collection::Kind::List;
 
 use super::{elements, pops};
 use crate::calls::arguments::{
-    End, abs_usize, at_least, indexes_to_ranks, is_arg, parse_int, parse_signed,
+    CollectionEnd, abs_usize, at_least, indexes_to_ranks, is_arg, parse_int, parse_signed,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
@@ -38,7 +38,7 @@ pub(crate) const fn handler(id: ListCommand) -> Handler {
 fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let creates = matches!(args.id(), Id::LPUSH | Id::RPUSH);
     let is_left = matches!(args.id(), Id::LPUSH | Id::LPUSHX);
-    reply.count(space.modify(args[1], List, |list| {
+    reply.count(space.modify_collection(args[1], List, |list| {
         if creates || !list.is_empty() {
             for value in &args[2..] {
                 list.insert(if is_left { 0 } else { list.len() }, value);
@@ -54,7 +54,7 @@ fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let list = space.look_up_collection(args[1], List)?;
     let ranks = indexes_to_ranks(indexes, list.len());
     reply.array(ranks.len());
-    list.range(ranks).try_for_each(|element| reply.element(element.value))
+    list.range(ranks).try_for_each(|element| reply.checked_bulk(element.value))
 }
 
 fn lindex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -65,7 +65,7 @@ fn lindex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn lset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.modify(args[1], List, |list| {
+    space.modify_collection(args[1], List, |list| {
         if list.is_empty() {
             return Err(static_error("ERR no such key"));
         }
@@ -83,9 +83,9 @@ fn index_to_rank(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, F
 
 fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let indexes = (parse_int(args[2])?, parse_int(args[3])?);
-    space.modify(args[1], List, |list| {
+    space.modify_collection(args[1], List, |list| {
         let kept = indexes_to_ranks(indexes, list.len());
-        work::check_trim(list, kept.len())?;
+        work::check_trim_work_limits(list, kept.len())?;
         list.keep_range(kept);
         reply.ok();
         Ok(())
@@ -93,8 +93,8 @@ fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn linsert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_after = End::parse(args[2], ["BEFORE", "AFTER"])? == End::Last;
-    space.modify(args[1], List, |list| {
+    let is_after = CollectionEnd::parse(args[2], ["BEFORE", "AFTER"])? == CollectionEnd::Last;
+    space.modify_collection(args[1], List, |list| {
         match (ListSearch { matches_max: 1, ..ListSearch::default() }).run(list, args[3])?.first() {
             Some(pivot) => {
                 list.insert(pivot + usize::from(is_after), args[4]);
@@ -113,7 +113,7 @@ fn lrem(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let count = parse_int(args[2])?;
     let search =
         ListSearch { matches_max: abs_usize(count), reverse: count < 0, ..ListSearch::default() };
-    space.modify(args[1], List, |list| {
+    space.modify_collection(args[1], List, |list| {
         let mut found = search.run(list, args[3])?;
         found.sort_unstable();
         found.iter().rev().for_each(|&rank| list.remove_range(rank..rank + 1));

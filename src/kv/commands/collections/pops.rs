@@ -8,7 +8,7 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::{self, List, SortedSet};
 
 use super::elements;
-use crate::calls::arguments::{End, NO_KEYS_ERROR, at_least, is_arg, parse_pop_count};
+use crate::calls::arguments::{CollectionEnd, NO_KEYS_ERROR, at_least, is_arg, parse_pop_count};
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -22,8 +22,9 @@ pub(super) fn pop_list(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     if args.len() > 3 {
         return Err(wrong_arity(args[0]));
     }
-    let (end, count) = (End::last_if(args.id() == Id::RPOP), parse_pop_count(&args[2..])?);
-    space.modify(args[1], List, |list| {
+    let (end, count) =
+        (CollectionEnd::from_is_last(args.id() == Id::RPOP), parse_pop_count(&args[2..])?);
+    space.modify_collection(args[1], List, |list| {
         match (count, list.len()) {
             (None, 0) => reply.null(),
             (Some(_), 0) => reply.null_array(),
@@ -40,10 +41,11 @@ pub(super) fn pop_sorted_set(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (end, count) = (End::last_if(args.id() == Id::ZPOPMAX), parse_pop_count(&args[2..])?);
-    space.modify(args[1], SortedSet, |set| {
+    let (end, count) =
+        (CollectionEnd::from_is_last(args.id() == Id::ZPOPMAX), parse_pop_count(&args[2..])?);
+    space.modify_collection(args[1], SortedSet, |set| {
         match count {
-            Some(count) => reply.pairs(count.min(set.len())),
+            Some(count) => reply.pair_array(count.min(set.len())),
             None => reply.array(2 * set.len().min(1)),
         }
         pop_into(set, end, count, reply)
@@ -53,7 +55,7 @@ pub(super) fn pop_sorted_set(
 /// Handles `BLPOP`, `BRPOP`, `BZPOPMIN` and `BZPOPMAX`.
 pub(super) fn blocking_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let kind = elements::kind_of(args.id());
-    let end = End::last_if(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
+    let end = CollectionEnd::from_is_last(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
     let (timeout, keys) = args[1..].split_last().expect("the arity is checked");
     let Some(key) = first_nonempty_key(space, kind, keys, Some(timeout))? else {
         reply.null_array();
@@ -61,7 +63,7 @@ pub(super) fn blocking_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     };
     reply.array(if kind == List { 2 } else { 3 });
     reply.bulk(key);
-    space.modify(key, kind, |collection| pop_into(collection, end, None, reply))?
+    space.modify_collection(key, kind, |collection| pop_into(collection, end, None, reply))?
 }
 
 /// Handles `LMPOP`, `BLMPOP`, `ZMPOP` and `BZMPOP`.
@@ -73,7 +75,7 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         if is_blocking { (Some(args[1]), &args[2..]) } else { (None, &args[1..]) };
     let parts = rest[1..].split_at_checked(at_least(1, rest[0], NO_KEYS_ERROR)?);
     let Some((keys, [end, options @ ..])) = parts else { return Err(SYNTAX) };
-    let (end, mut count) = (End::parse(end, ends)?, None);
+    let (end, mut count) = (CollectionEnd::parse(end, ends)?, None);
     for option in options.chunks(2) {
         match *option {
             [word, value] if is_arg(word, "COUNT") && count.is_none() => {
@@ -88,7 +90,7 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     };
     reply.array(2);
     reply.bulk(key);
-    space.modify(key, kind, |collection| {
+    space.modify_collection(key, kind, |collection| {
         let count = count.unwrap_or(1).min(collection.len());
         reply.array(count);
         pop_into(collection, end, Some(count), reply)
@@ -98,15 +100,16 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
 /// Handles `LMOVE`, `BLMOVE`, `RPOPLPUSH` and `BRPOPLPUSH`.
 pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to) = match args[3..] {
-        [from, to, ..] => {
-            (End::parse(from, LIST_END_KEYWORDS)?, End::parse(to, LIST_END_KEYWORDS)?)
-        }
-        _ => (End::Last, End::First),
+        [from, to, ..] => (
+            CollectionEnd::parse(from, LIST_END_KEYWORDS)?,
+            CollectionEnd::parse(to, LIST_END_KEYWORDS)?,
+        ),
+        _ => (CollectionEnd::Last, CollectionEnd::First),
     };
     let timeout = args.last().copied().filter(|_| args.command.has(Flags::BLOCKING));
     if first_nonempty_key(space, List, &args[1..2], timeout)?.is_none() {
         match space.wait_attempt {
-            WaitAttempt::Last => reply.null_array(),
+            WaitAttempt::TimedOut => reply.null_array(),
             _ => reply.null(),
         }
         return Ok(());
@@ -115,9 +118,11 @@ pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let mut rank = from.rank_range(1, list.len()).start;
     let value = list.at(rank).value.to_vec();
     // Pushing first checks the destination's type, and preserves the TTL when a one-element list is rotated.
-    space.modify(args[2], List, |list| list.insert(to.rank_range(0, list.len()).start, &value))?;
-    rank += usize::from(args[1] == args[2] && to == End::First);
-    space.modify(args[1], List, |list| list.remove_range(rank..rank + 1))?;
+    space.modify_collection(args[2], List, |list| {
+        list.insert(to.rank_range(0, list.len()).start, &value);
+    })?;
+    rank += usize::from(args[1] == args[2] && to == CollectionEnd::First);
+    space.modify_collection(args[1], List, |list| list.remove_range(rank..rank + 1))?;
     reply.bulk(&value);
     Ok(())
 }
@@ -125,14 +130,14 @@ pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 /// Pops elements into the reply. If `count` is given, each sorted set member and its score form a nested array.
 fn pop_into(
     from: &mut Collection<'_>,
-    end: End,
+    end: CollectionEnd,
     count: Option<usize>,
     reply: &mut Reply,
 ) -> Outcome {
     let ranks = end.rank_range(count.unwrap_or(1), from.len());
-    for element in from.range_directed(ranks.clone(), end == End::Last) {
+    for element in from.range_directed(ranks.clone(), end == CollectionEnd::Last) {
         if from.kind() == List {
-            reply.element(element.value)?;
+            reply.checked_bulk(element.value)?;
             continue;
         }
         if count.is_some() {

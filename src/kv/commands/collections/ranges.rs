@@ -7,33 +7,33 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::elements;
-use crate::calls::arguments::{self, End, is_arg, parse_int};
+use crate::calls::arguments::{self, CollectionEnd, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
+enum RangeBy {
     Rank,
     Score,
     Lex,
 }
 
-enum Interval<'a> {
+enum RangeSpec<'a> {
     Indexes(i64, i64),
     Between(RangeBound<'a>, RangeBound<'a>),
 }
 
 /// A bound of a sorted set range. `true` places the bound after equal elements instead of before them.
 enum RangeBound<'a> {
-    End(End),
+    Unbounded(CollectionEnd),
     Score(f64, bool),
     Lex(&'a [u8], bool),
 }
 
 struct RangeQuery<'a> {
-    interval: Interval<'a>,
+    interval: RangeSpec<'a>,
     reverse: bool,
     with_scores: bool,
     /// The offset and count of `LIMIT`.
@@ -54,7 +54,7 @@ pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     let query = RangeQuery::parse(args.id(), &args[3..])?;
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
-    work::check_elements(&set, ranks.len())?;
+    work::check_element_limits(&set, ranks.len())?;
     for member in set.range(ranks) {
         result.set_score(member.name, member.score());
         space.check_result_limits(&result)?;
@@ -66,25 +66,25 @@ pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
 
 /// Handles `ZCOUNT` and `ZLEXCOUNT`.
 pub(super) fn zcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Lex };
-    let interval = Interval::parse(by, [args[2], args[3]])?;
+    let by = if args.id() == Id::ZCOUNT { RangeBy::Score } else { RangeBy::Lex };
+    let interval = RangeSpec::parse(by, [args[2], args[3]])?;
     reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
     Ok(())
 }
 
 /// Handles `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
 pub(super) fn zremrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let interval = Interval::parse(By::for_command(args.id()), [args[2], args[3]])?;
-    space.modify(args[1], SortedSet, |set| {
+    let interval = RangeSpec::parse(RangeBy::for_command(args.id()), [args[2], args[3]])?;
+    space.modify_collection(args[1], SortedSet, |set| {
         let ranks = interval.ranks(set);
-        work::check_trim(set, ranks.len())?;
+        work::check_trim_work_limits(set, ranks.len())?;
         reply.count(ranks.len());
         set.remove_range(ranks);
         Ok(())
     })?
 }
 
-impl By {
+impl RangeBy {
     fn for_command(id: Id) -> Self {
         match id {
             Id::ZRANGEBYSCORE | Id::ZREVRANGEBYSCORE | Id::ZREMRANGEBYSCORE => Self::Score,
@@ -98,7 +98,7 @@ impl<'a> RangeQuery<'a> {
     /// Parses a query. `words`: both ends, then the options.
     fn parse(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
         let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
-        let mut by = By::for_command(id);
+        let mut by = RangeBy::for_command(id);
         let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
         let (mut with_scores, mut limit, mut options) = (false, (0, -1), &words[2..]);
         while let Some(word) = options.split_off_first() {
@@ -108,30 +108,37 @@ impl<'a> RangeQuery<'a> {
                 }
                 _ if is_arg(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
                 _ if is_arg(word, "REV") && is_general && !reverse => reverse = true,
-                _ if is_arg(word, "BYSCORE") && is_general && by == By::Rank => by = By::Score,
-                _ if is_arg(word, "BYLEX") && is_general && by == By::Rank => by = By::Lex,
+                _ if is_arg(word, "BYSCORE") && is_general && by == RangeBy::Rank => {
+                    by = RangeBy::Score;
+                }
+                _ if is_arg(word, "BYLEX") && is_general && by == RangeBy::Rank => {
+                    by = RangeBy::Lex;
+                }
                 _ => return Err(SYNTAX),
             }
         }
-        if by == By::Rank && limit.1 != -1 {
+        if by == RangeBy::Rank && limit.1 != -1 {
             return Err(static_error(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if by == By::Lex && with_scores {
+        if by == RangeBy::Lex && with_scores {
             return Err(static_error(
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        let ends =
-            if reverse && by != By::Rank { [words[1], words[0]] } else { [words[0], words[1]] };
-        Ok(Self { interval: Interval::parse(by, ends)?, reverse, with_scores, limit })
+        let ends = if reverse && by != RangeBy::Rank {
+            [words[1], words[0]]
+        } else {
+            [words[0], words[1]]
+        };
+        Ok(Self { interval: RangeSpec::parse(by, ends)?, reverse, with_scores, limit })
     }
 
     fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
         let found = self.interval.ranks(set);
         // `whole` is the candidate range of ranks, and `part` the selected offsets in it, counted from the end if reversed.
-        let (whole, part) = if let Interval::Indexes(..) = self.interval {
+        let (whole, part) = if let RangeSpec::Indexes(..) = self.interval {
             (0..set.len(), found)
         } else {
             let clamp =
@@ -148,15 +155,15 @@ impl<'a> RangeQuery<'a> {
     }
 }
 
-impl<'a> Interval<'a> {
-    fn parse(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
+impl<'a> RangeSpec<'a> {
+    fn parse(by: RangeBy, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
         Ok(match by {
-            By::Rank => Self::Indexes(parse_int(min)?, parse_int(max)?),
-            By::Score => Self::Between(
+            RangeBy::Rank => Self::Indexes(parse_int(min)?, parse_int(max)?),
+            RangeBy::Score => Self::Between(
                 RangeBound::parse_score(min, false)?,
                 RangeBound::parse_score(max, true)?,
             ),
-            By::Lex => {
+            RangeBy::Lex => {
                 Self::Between(RangeBound::parse_lex(min, false)?, RangeBound::parse_lex(max, true)?)
             }
         })
@@ -183,8 +190,8 @@ impl<'a> RangeBound<'a> {
 
     const fn parse_lex(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {
         match text {
-            b"-" => Ok(Self::End(End::First)),
-            b"+" => Ok(Self::End(End::Last)),
+            b"-" => Ok(Self::Unbounded(CollectionEnd::First)),
+            b"+" => Ok(Self::Unbounded(CollectionEnd::Last)),
             [b'[', name @ ..] => Ok(Self::Lex(name, is_max)),
             [b'(', name @ ..] => Ok(Self::Lex(name, !is_max)),
             _ => Err(static_error("ERR min or max not valid string range item")),
@@ -193,7 +200,7 @@ impl<'a> RangeBound<'a> {
 
     fn rank(&self, set: &Collection<'_>) -> usize {
         match *self {
-            Self::End(end) => end.rank_range(0, set.len()).start,
+            Self::Unbounded(end) => end.rank_range(0, set.len()).start,
             Self::Score(score, false) => set.count_below_score(score),
             Self::Score(score, true) => set.count_up_to_score(score),
             // The search compares only names, so it also works when scores differ but ascend with the names.

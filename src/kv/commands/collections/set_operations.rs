@@ -177,7 +177,7 @@ impl<'a> SetOperation<'a> {
 
     fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
         work::check_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
-        work::check_bytes(self.sources.iter().map(|source| source.members.size()).sum())?;
+        work::check_byte_limit(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
             for member in source.members.iter() {
                 let weighted = nan_to_zero(self.weighted_score(source, member));
@@ -198,7 +198,7 @@ impl<'a> SetOperation<'a> {
     ) -> Result<usize, Failure> {
         let (first, others) = self.sources.split_first().expect("there is at least one key");
         if self.limit == 0 {
-            work::check_elements(&first.members, first.members.len())?;
+            work::check_element_limits(&first.members, first.members.len())?;
         }
         let (mut count, mut lookups) = (0, 0);
         for member @ Element { name, .. } in first.members.iter() {
@@ -217,7 +217,7 @@ impl<'a> SetOperation<'a> {
                     }
                 },
             );
-            // A lookup costs a fraction of an insertion.
+            // Count four lookups as one element against the work limits, since a lookup is cheaper than an insertion.
             work::check_limits(lookups / 4)?;
             let Some(score) = score else { continue };
             count += 1;

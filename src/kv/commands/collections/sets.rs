@@ -31,9 +31,9 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
 }
 
 fn sadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(
-        space.modify(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?,
-    );
+    reply.count(space.modify_collection(args[1], Set, |set| {
+        args[2..].iter().filter(|it| set.add(it)).count()
+    })?);
     Ok(())
 }
 
@@ -48,8 +48,8 @@ fn smove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     let is_member = space.collection(from, Set)?.contains(member);
     if is_member && from != to {
-        space.modify(from, Set, |set| set.remove(member))?;
-        space.modify(to, Set, |set| set.add(member))?;
+        space.modify_collection(from, Set, |set| set.remove(member))?;
+        space.modify_collection(to, Set, |set| set.add(member))?;
     }
     reply.integer(is_member.into());
     Ok(())
@@ -60,12 +60,13 @@ fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let set = space.collection(args[1], Set)?;
     let mut ranks = elements::sample_ranks(space, count.unwrap_or(1), set.len())?;
     if count.is_some() {
-        reply.set(ranks.len());
+        reply.set_header(ranks.len());
     } else if ranks.is_empty() {
         reply.null();
     }
-    ranks.iter().try_for_each(|&rank| reply.element(set.at(rank).name))?;
+    ranks.iter().try_for_each(|&rank| reply.checked_bulk(set.at(rank).name))?;
     ranks.sort_unstable();
-    space
-        .modify(args[1], Set, |set| ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1)))
+    space.modify_collection(args[1], Set, |set| {
+        ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1));
+    })
 }

@@ -68,7 +68,7 @@ pub(crate) fn zadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let further: Option<Vec<f64>> =
         further.iter().map(|[score, _]| float::parse_strict(score)).collect();
     let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
-    space.modify(args[1], SortedSet, |set| {
+    space.modify_collection(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
         for ([_, member], input) in pairs.iter().zip(scores) {
             let old = set.score(member);

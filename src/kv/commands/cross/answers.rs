@@ -26,7 +26,7 @@ pub(crate) fn write_commit_header(
     reply.len()
 }
 
-/// Rejects a transaction step with `Busy` or `Draining`, followed by the lock that the coordinator must wait for.
+/// Rejects a coordinator's request with `answer` (`Busy` or `Draining`), followed by the lock to wait for.
 pub(crate) fn reject(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,

@@ -25,7 +25,7 @@ const EXPIRY_MS_MAX: i64 = i64::MAX - (1 << 48);
 const CLOCK_TOLERANCE_MS: i64 = 1_000;
 const TRANSFER_BYTES_PER_MS: usize = 4 << 10;
 
-/// Divides a key's TTL to get the most time that the key may lose when it moves between slots.
+/// A key that moves between slots with different clocks may lose at most its TTL divided by this.
 const TTL_LOSS_DIVISOR: i64 = 32;
 
 pub(super) struct DumpedValue {
@@ -90,8 +90,10 @@ pub(super) fn fetch_dump(
     let response = run_in_key_slot(space, &[b"DUMP", key])?
         .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
-    let has_deadlines =
-        response.as_ref().and_then(|it| parse_bulk(&it.0)).is_some_and(payload::has_deadlines);
+    let has_deadlines = response
+        .as_ref()
+        .and_then(|it| parse_bulk(&it.0))
+        .is_some_and(payload::has_expiring_fields);
     let sent_at = if has_deadlines { fetch_slot_clock(space, key)? } else { None };
     Ok(response.map(|(dumped, expires_at)| {
         let expires_at = parse_int(&expires_at).clamp(0, EXPIRY_MS_MAX);
@@ -108,8 +110,10 @@ pub(super) fn store_dumped_value(
     let Some(DumpedValue { payload, expires_at, ttl_ms, sent_at }) = value else {
         return run_in_key_slot(space, &[b"DEL", key]).map(drop);
     };
-    let postponed =
-        sent_at.map(|sent_at| shift_deadlines(space, key, payload, sent_at)).transpose()?.flatten();
+    let postponed = sent_at
+        .map(|sent_at| shift_field_expiries(space, key, payload, sent_at))
+        .transpose()?
+        .flatten();
     let payload = postponed.as_ref().unwrap_or(payload);
     let expiry = Decimal::new(*expires_at);
     run_in_key_slot(space, &[b"RESTORE", key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
@@ -135,7 +139,7 @@ fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failur
 }
 
 /// Re-encodes a `DUMP` payload with its field deadlines shifted to the clock of `key`'s slot; `None` if the clocks agree.
-fn shift_deadlines(
+fn shift_field_expiries(
     space: &mut Keyspace<'_>,
     key: &[u8],
     bytes: &[u8],
@@ -148,7 +152,7 @@ fn shift_deadlines(
     let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read_value(bytes) else {
         return Ok(None);
     };
-    hash.shift_deadlines(unix_ms.saturating_sub(sent_at));
+    hash.shift_expiries(unix_ms.saturating_sub(sent_at));
     Ok(Some(payload::dump_collection(&hash)))
 }
 

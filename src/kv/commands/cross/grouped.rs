@@ -11,23 +11,25 @@ use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITOR_FLAG;
 use sunstar_meter as meter;
 
-use super::prepared::{ExecutionContext, RANDOM_STRIDE_BITS, WriteSet};
-use super::requests::request_verbatim;
+use super::prepared::{ExecutionContext, RNG_BITS_PER_REQUEST, WriteSet};
+use super::requests::request_keeping_errors;
 use super::split::is_nonlocal_sort;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
-use crate::calls::key_usage::GroupWideStep;
+use crate::calls::key_usage::GroupTxnStep;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The size limit of a prepare's writes, and of its replies. Both are logged, and a short request can make either large.
+/// The size limit of the writes that a transaction prepares in one group, and of their replies. Both go into the log,
+/// and a short request can make either large.
 pub(super) const PREPARE_BYTES_MAX: usize = 1 << 20;
 
-/// A per-group step gets a call's work limit divided by this. A longer step would outlast its lease and rerun on every
-/// replica, whereas a trial run at the gateway runs once and can be killed.
-const WORK_LIMIT_DIVISOR: u64 = 16;
+/// Preparing a transaction in one group may take the usual instruction limit divided by this. A longer run would
+/// outlast the transaction's lease and repeat on every replica, whereas a trial run at the gateway runs once and can be
+/// killed.
+const STEP_WORK_LIMIT_DIVISOR: u64 = 16;
 
 /// Runs `step` with access to all slots of the group. If `prepares`, its writes are recorded for a later commit.
 pub(crate) fn run_step<T>(
@@ -36,29 +38,32 @@ pub(crate) fn run_step<T>(
     step: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
     let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
-    let group_step = GroupWideStep { writes: prepares.then(Vec::new), ..GroupWideStep::default() };
-    space.key_usage.group_step = Some(Box::new(group_step));
-    // The gateway's keyless dry run has its own, smaller work limit.
+    let group_step = GroupTxnStep { writes: prepares.then(Vec::new), ..GroupTxnStep::default() };
+    space.key_usage.group_txn_step = Some(Box::new(group_step));
+    // The gateway's dry run, which only predicts the requests, keeps its own smaller instruction limit.
     if !space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
-        work::start_meter(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));
+        work::start_meter(
+            space.work_max() / STEP_WORK_LIMIT_DIVISOR,
+            work::meter_policy(space.rules()),
+        );
     }
     let result = step(space);
-    if meter::is_exhausted() {
-        space.abort_step();
+    if meter::is_over_limit() {
+        space.abort_group_txn_step();
     }
     space.start_work_meter();
     space.dispatcher = dispatcher;
     result
 }
 
-/// Aborts a per-group step whose replies exceed [`PREPARE_BYTES_MAX`].
+/// Aborts preparing a transaction for a whole group at once, because the replies exceed [`PREPARE_BYTES_MAX`].
 pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
     let is_reported = space.rules().reports_large_replies();
-    space.key_usage.group_step.iter_mut().for_each(|it| it.has_large_reply = is_reported);
-    space.abort_step()
+    space.key_usage.group_txn_step.iter_mut().for_each(|it| it.has_large_reply = is_reported);
+    space.abort_group_txn_step()
 }
 
-/// Executes one request of a prepare. `encoded`: the request as it was sent.
+/// Executes one request of a transaction that is being prepared. `encoded`: the request as it was sent.
 pub(super) fn run_request(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
@@ -69,8 +74,8 @@ pub(super) fn run_request(
         (Some(Id::CALL_EXEC), &[_, _, key, _]) => Some(key),
         _ => call.keys().next(),
     };
-    let Some(slot) = key.map(Slot::of_key).filter(|&slot| space.tables().serves(slot)) else {
-        return Err(space.abort_step());
+    let Some(slot) = key.map(Slot::of_key).filter(|&slot| space.tables().serves_slot(slot)) else {
+        return Err(space.abort_group_txn_step());
     };
     space.in_scope(slot, space.scope, |space| {
         let ordinal = begin_command(space);
@@ -97,24 +102,27 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
     } else if space.remote_calls.is_some() {
-        delegate_script(space, args, reply)
-    } else if args.keys().all(|key| space.tables().serves(Slot::of_key(key))) {
+        send_script_to_group(space, args, reply)
+    } else if args.keys().all(|key| space.tables().serves_slot(Slot::of_key(key))) {
         space.scope.is_across = true;
         run_command(space, args, reply)
     } else {
-        Err(space.abort_step())
+        Err(space.abort_group_txn_step())
     }
 }
 
 /// Sends a script to the group that has its keys. Aborts under `MONITOR`, whose output would be out of order.
-fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let delegates = space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref());
+fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let delegates =
+        space.remote_calls.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref());
     let delegate_of = |slot| delegates.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
     let slot = slots.next().filter(|&first| slots.all(|it| delegate_of(it) == delegate_of(first)));
     let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITOR_FLAG);
-    let Some(slot) = slot.filter(|_| !is_monitored) else { return Err(space.abort_step()) };
-    match request_verbatim(space, slot, args.all)? {
+    let Some(slot) = slot.filter(|_| !is_monitored) else {
+        return Err(space.abort_group_txn_step());
+    };
+    match request_keeping_errors(space, slot, args.all)? {
         Some(response) => reply.push_raw(&response),
         None => reply.null(),
     }
@@ -124,10 +132,10 @@ fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
-            // Force a rerun if the keys are locked after this `TIME`, so that time never goes backwards between their
-            // scripts.
+            // Rerun the script if its keys are locked later than this `TIME`, so that successive scripts on a key never
+            // see time go backwards.
             let end = space.unix_ms() + 1;
-            space.key_usage.expiries.update(|(last, next)| (last, next.min(end)));
+            space.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
             run_command(space, args, reply)
         }
         Id::ECHO | Id::INFO | Id::PING | Id::SELECT | Id::WAIT | Id::WAITAOF => {
@@ -135,13 +143,14 @@ fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         }
         id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
             if is_nonlocal_sort(space, args) {
-                Err(space.abort_step())
+                Err(space.abort_group_txn_step())
             } else {
                 run_key_command(space, args, reply)
             }
         }
-        // Published messages would be reordered across groups, and keyspace-wide commands need all groups.
-        _ => Err(space.abort_step()),
+        // Leave the script to the gateway: `PUBLISH` would be reordered across groups, and keyspace-wide commands need
+        // all groups.
+        _ => Err(space.abort_group_txn_step()),
     }
 }
 
@@ -150,14 +159,15 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if args.command.is_read() {
         let outcome = run_command(space, args, reply);
         return outcome.map_err(|it| {
-            if matches!(it, Failure::SlotNotServed) { space.abort_step() } else { it }
+            if matches!(it, Failure::SlotNotServed) { space.abort_group_txn_step() } else { it }
         });
     }
     // A backup commits a transaction separately in each slot, so each write must stay within one slot.
     let mut slots = args.keys().map(Slot::of_key);
-    let slot =
-        slots.next().filter(|&first| space.tables().serves(first) && slots.all(|it| it == first));
-    let Some(slot) = slot else { return Err(space.abort_step()) };
+    let slot = slots
+        .next()
+        .filter(|&first| space.tables().serves_slot(first) && slots.all(|it| it == first));
+    let Some(slot) = slot else { return Err(space.abort_group_txn_step()) };
     let scope = Scope::of(space.scope.database);
     space.in_scope(slot, scope, |space| {
         // Clear the script flag so that the write behaves as at commit, where it is replayed without the script.
@@ -165,7 +175,8 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let outcome = run_command(space, args, reply);
         space.is_in_script = true;
         outcome?;
-        let prepares = space.key_usage.group_step.as_ref().is_some_and(|it| it.writes.is_some());
+        let prepares =
+            space.key_usage.group_txn_step.as_ref().is_some_and(|it| it.writes.is_some());
         if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
             return Ok(());
         }
@@ -173,23 +184,24 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     })
 }
 
-/// Gives the next command random numbers of its own, and returns its ordinal.
+/// Numbers the transaction's next command, selects its own range of random numbers, and returns the command's number.
 fn begin_command(space: &mut Keyspace<'_>) -> u32 {
-    let grouped = space.key_usage.group_step.as_mut().expect("the step is grouped");
+    let grouped = space.key_usage.group_txn_step.as_mut().expect("the step is grouped");
     grouped.command_count += 1;
     let ordinal = grouped.command_count;
-    space.set_rng_position(u64::from(ordinal) << RANDOM_STRIDE_BITS);
+    space.set_rng_position(u64::from(ordinal) << RNG_BITS_PER_REQUEST);
     ordinal
 }
 
 /// Appends a write that has just run in the current slot to the transaction's prepare record.
 fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
     let (slot, context) = (space.slot, ExecutionContext::capture(space));
-    let Some(parts) = space.key_usage.group_step.as_mut().and_then(|it| it.writes.as_mut()) else {
+    let Some(parts) = space.key_usage.group_txn_step.as_mut().and_then(|it| it.writes.as_mut())
+    else {
         return Ok(());
     };
     if parts.len() + write.len() > PREPARE_BYTES_MAX {
-        return Err(space.abort_step());
+        return Err(space.abort_group_txn_step());
     }
     WriteSet::encode_single(slot, context, ordinal, write, parts);
     Ok(())

@@ -1,4 +1,4 @@
-//! `LOCAL`: optimistically runs a call in one group, to avoid a cross-group transaction.
+//! Optimistically runs a command or transaction in one group (internal `LOCAL`), to avoid two-phase commit.
 
 use sunstar_txn::{Answer, STRAYED};
 
@@ -12,7 +12,7 @@ use crate::calls::reply::Reply;
 use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
-/// Handles `LOCAL`: executes a call, unless one of its keys is locked or in another group.
+/// Executes a command or transaction in this group alone, unless one of its keys is locked or in another group.
 pub(crate) fn run_in_one_group(
     space: &mut Keyspace<'_>,
     call: &[&[u8]],
@@ -22,7 +22,7 @@ pub(crate) fn run_in_one_group(
         return Err(space.conflict(Conflict::with_locked_slot(space.slot)));
     }
     let call = space.maybe_track_reads(call);
-    let call = Call::resolve(space, call);
+    let call = Call::from_args(space, call);
     if is_local_flush(space, call) {
         write_commit_header(space, Vec::new(), reply);
         return participant::flush_without_limits(space, call, reply);

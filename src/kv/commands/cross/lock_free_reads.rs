@@ -19,7 +19,7 @@ use super::answers::write_answer;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
-use crate::calls::keyspace::{Keyspace, LogOrigin};
+use crate::calls::keyspace::{GroupLogPosition, Keyspace};
 use crate::calls::reply::Reply;
 use crate::commands::keyspace::slots::{key_count, served_slots_from};
 use crate::locks::conflicts::is_unlocked;
@@ -27,11 +27,12 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::index_of_version;
 
-/// The largest value that the `AGE GET` fast path returns. It is far below every reply limit.
+/// The largest value that the fast path for a pipelined `GET` returns. It is far below every reply limit.
 const FAST_PATH_BYTES_MAX: usize = 4 << 10;
 
-/// Handles `PEEK`, a read with a version stamp of its keys, or `STAMP` (the stamp alone) if not `wants_reply`.
-pub(crate) fn read_with_stamp(
+/// Replies with a hash of the versions of a read's keys, by which the gateway detects concurrent changes (`STAMP`). If
+/// `wants_reply`, also runs the read (`PEEK`).
+pub(crate) fn read_with_version_hash(
     space: &mut Keyspace<'_>,
     mut call: Call<'_>,
     wants_reply: bool,
@@ -43,16 +44,16 @@ pub(crate) fn read_with_stamp(
         let counters = [space.log_origin.group.0.into(), space.tables().last_bulk_removal()];
         let first = content_hash::of_counters(space.rules(), counters);
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
-            return Ok(slots_version_stamp(space, first));
+            return Ok(slots_version_hash(space, first));
         }
         call.keys().try_fold(first, |stamp, key| {
             space.check_key(key)?;
             // The check continues after a lock conflict, so that the read waits for all its keys at once.
             _ = space.check_key_lock(key, LockMode::Shared);
             sunstar_meter::charge_bytes(20, key.len());
-            // A missing key has no version but may have been created and deleted, so the slot's last removal is used.
+            // A missing key has no version but may have existed meanwhile, so use the version of the slot's last removal.
             let entry = space.entry(key);
-            validity = validity.and(validity_window(space, key, entry));
+            validity = validity.intersect(validity_window(space, key, entry));
             let key_stamp = match entry {
                 Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
                 None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
@@ -80,7 +81,7 @@ pub(crate) fn read_with_stamp(
 fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
     let (any, slot) = (ValidityWindow::default(), Slot::of_key(key));
     let Some(entry) = entry else { return ValidityWindow { locked_at: space.unix_ms(), ..any } };
-    let [_, next] = space.tables().deadlines_around(slot, entry);
+    let [_, next] = space.tables().last_and_next_expiry(slot, entry);
     let to_unix_ms =
         |deadline: u64| deadline.saturating_add_signed(space.tables().wall_offset_ms(slot));
     // A hash may have lost expired fields at an unknown time, so its reply is valid only from now on.
@@ -88,9 +89,9 @@ fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> V
     ValidityWindow { locked_at, expiry: next.map_or(any.expiry, to_unix_ms), ..any }
 }
 
-/// Returns a stamp that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is a
-/// sum, so it does not depend on how locks split the slots among calls.
-fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
+/// Returns a checksum that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is
+/// a sum, so it does not depend on how locks split the slots among calls.
+fn slots_version_hash(space: &Keyspace<'_>, seed: u64) -> u64 {
     let stamp_of = |slot: Slot| {
         let (removal, keys) =
             (space.tables().last_removal_version(slot), key_count(space, slot) as u64);
@@ -102,8 +103,8 @@ fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
     served_slots_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
 }
 
-/// Runs a read and also returns the log index of its keys' last change (`AGE`). A pipeline's reads are mutually
-/// consistent if all those indexes were committed before the gateway sent the pipeline.
+/// Runs a read and also returns the log index of its keys' last change. A pipeline's reads are mutually consistent if
+/// all those indexes were committed before the gateway sent the pipeline.
 pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     let (slot, origin) = (space.slot, space.log_origin);
     let last = space.in_scope(slot, call.scope, |space| {
@@ -112,7 +113,7 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
             entry => last_change_index(space.tables(), origin, slot, entry),
         };
         let latest = call.keys().map(change_of).max();
-        latest.unwrap_or(log_index(origin, space.tables().last_bulk_removal()))
+        latest.unwrap_or(version_log_index(origin, space.tables().last_bulk_removal()))
     });
     write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
@@ -121,12 +122,12 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
     reply.catch_error(start, outcome)
 }
 
-/// The fast path of [`read_age`] for a plain `GET`. Returns `None`, with no side effects, if it does not
-/// apply.
+/// Runs a plain `GET` and reports the log index of the key's last change, as a fast path of [`read_age`]. Returns
+/// `None`, with no side effects, if the fast path does not apply.
 #[inline]
 pub(crate) fn get_with_change_index(
     state: &State,
-    origin: LogOrigin,
+    origin: GroupLogPosition,
     slot: Slot,
     call: &[u8],
 ) -> Option<Vec<u8>> {
@@ -134,7 +135,7 @@ pub(crate) fn get_with_change_index(
     let (key, tables) = (take_argument(&mut rest).filter(|_| rest.is_empty())?, &state.tables);
     let (at, name) = (Location::of_key(key), Name::of_key(key));
     let is_plain = at.slot == slot && key.len() <= KEY_MAX && tables.context().rules.locks_keys();
-    if !(is_plain && tables.serves(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
+    if !(is_plain && tables.serves_slot(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
         return None;
     }
     let entry = tables.live_entry_at(at, name);
@@ -143,7 +144,7 @@ pub(crate) fn get_with_change_index(
         None => None,
     };
     tables.touch(at, name);
-    state.lookups.update(|it| it.with_lookup(entry.is_some()));
+    state.lookups.update(|it| it.with_hit_or_miss(entry.is_some()));
     let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
     Answer::begin_stamped(last_change_index(tables, origin, slot, entry).0, &mut bytes);
     let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
@@ -157,16 +158,17 @@ pub(crate) fn get_with_change_index(
 /// Returns the index of the last log entry that may have changed a key. `entry` is `None` for a missing key.
 fn last_change_index(
     tables: &SlotTables,
-    origin: LogOrigin,
+    origin: GroupLogPosition,
     slot: Slot,
     entry: Option<&Entry>,
 ) -> Index {
     let version = entry.map_or_else(|| tables.last_removal_version(slot), |it| it.meta().version);
-    log_index(origin, version).max(log_index(origin, tables.last_bulk_removal()))
+    version_log_index(origin, version).max(version_log_index(origin, tables.last_bulk_removal()))
 }
 
-/// Returns a key version's log index; 0 for a version from another group, since the slot's arrival is tracked separately.
-fn log_index(origin: LogOrigin, version: u64) -> Index {
+/// Returns the log index encoded in a key's version. Returns 0 if another group wrote the key before its slot migrated
+/// here, since the migration's index is tracked separately.
+fn version_log_index(origin: GroupLogPosition, version: u64) -> Index {
     let index = index_of_version(origin.group, version);
     index.filter(|&it| it <= origin.log_position.index).unwrap_or_default()
 }

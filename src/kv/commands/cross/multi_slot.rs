@@ -29,13 +29,13 @@ pub(super) fn run_on_fetched_values(
     let read_targets = targets.iter().filter(|_| reads_all || targets.len() > 1);
     let sources: BTreeSet<_> = sources.iter().chain(read_targets).map(|key| key.to_vec()).collect();
     let mut state = State::new_scratch(space.tables().context());
-    if !copy_to_scratch(space, &mut state, &sources)? {
+    if !copy_keys_to_scratch(space, &mut state, &sources)? {
         return Ok(());
     }
     if matches!(args.id(), Id::SORT | Id::SORT_RO) {
         let named =
             run_on_scratch(space, &mut state, |copies| sort::keys_of_patterns(copies, args))?;
-        if !copy_to_scratch(space, &mut state, &(&named - &sources))? {
+        if !copy_keys_to_scratch(space, &mut state, &(&named - &sources))? {
             return Ok(());
         }
     }
@@ -50,8 +50,8 @@ pub(super) fn run_on_fetched_values(
     Ok(())
 }
 
-/// Copies keys into `state`. Returns whether their slots had replied for all of them.
-fn copy_to_scratch(
+/// Copies keys from their slots into the temporary `state`. Returns false if any slot's reply is still missing.
+fn copy_keys_to_scratch(
     space: &mut Keyspace<'_>,
     state: &mut State,
     keys: &BTreeSet<Vec<u8>>,

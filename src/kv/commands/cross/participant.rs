@@ -9,20 +9,20 @@ use sunstar_commands::{Flags, Id};
 use sunstar_meter::MeterPolicy;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::envelope::SlotExtent;
+use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reject, write_answer};
-use super::prepared::{ExecutionContext, PrepareRecord, RANDOM_STRIDE_BITS, WriteSet};
-use super::txn_step::{Rejection, TxnStep, validity_window};
+use super::prepared::{ExecutionContext, PrepareRecord, RNG_BITS_PER_REQUEST, WriteSet};
+use super::txn_step::{StepRejection, TxnStep, validity_window};
 use super::{grouped, legacy, prefetch, transfers};
 use crate::api::memory_budget::MemoryBudget;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED, over_limit};
+use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::inline_args::Arguments;
-use crate::calls::key_usage::LockRole;
+use crate::calls::key_usage::LockBehavior;
 use crate::calls::keyspace::Keyspace;
-use crate::calls::remote::{LIMIT_ERROR_TAG, digest_of};
+use crate::calls::remote::{LIMIT_ERROR_TAG, request_digest};
 use crate::calls::reply::{Reply, ReplyLimit};
 use crate::calls::{Outcome, atomicity, work};
 use crate::commands::blocking::AwaitedKeys;
@@ -35,10 +35,10 @@ pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     requests: &[u8],
-    extent: SlotExtent,
+    extent: CoveredSlots,
     reply: &mut Reply,
 ) -> Outcome {
-    if matches!(extent, SlotExtent::Range(last) if (space.slot..=last).contains(&step.transaction.home))
+    if matches!(extent, CoveredSlots::Range(last) if (space.slot..=last).contains(&step.transaction.home))
     {
         return Err(MALFORMED);
     }
@@ -50,12 +50,12 @@ pub(crate) fn prepare(
 pub(crate) fn begin(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
-    extent: SlotExtent,
+    extent: CoveredSlots,
     reply: &mut Reply,
 ) -> Result<Option<PrepareRecord>, Failure> {
     match extent {
-        SlotExtent::Slot => {}
-        SlotExtent::Range(last) if last >= space.slot => {
+        CoveredSlots::Slot => {}
+        CoveredSlots::Range(last) if last >= space.slot => {
             return begin_range_prepare(space, step, last, reply);
         }
         _ => return Err(MALFORMED),
@@ -68,7 +68,7 @@ pub(crate) fn begin(
     }
 }
 
-/// Like [`begin`], for a slot range. The range blocks new locks while existing ones drain, so that it cannot starve.
+/// Like [`begin`], for a slot range. New locks there are blocked while old ones end, so the transaction cannot starve.
 fn begin_range_prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
@@ -76,7 +76,7 @@ fn begin_range_prepare(
     reply: &mut Reply,
 ) -> Result<Option<PrepareRecord>, Failure> {
     let (range, tables) = (space.slot..=last, space.tables());
-    let existing = match PrepareRecord::find_range(space, &step.transaction, last) {
+    let existing = match PrepareRecord::find_for_slot_range(space, &step.transaction, last) {
         Ok(Some(existing)) if existing.last_slot != Some(last) => return Err(MALFORMED),
         Ok(existing) => existing,
         Err(busy) => {
@@ -88,15 +88,15 @@ fn begin_range_prepare(
     if let Some(unowned) = slots.find(|&slot| !tables.owns(slot)) {
         return write_answer(reply, &Answer::Lacks(unowned)).map(|()| None);
     }
-    // On its first attempt, a range lock yields to blocked clients with reserved keys, which it would stall.
+    // A first attempt to lock a slot range lets blocked clients with reserved keys go first, as it would stall them.
     let position = step.queue_position(space);
     let has_priority = |it: &Lock| {
-        position.is_behind(it) || it.kind == LockKind::Reserved && position.rank.is_none()
+        position.is_behind(it) || it.kind == LockKind::Reserved && position.arrival_rank.is_none()
     };
     if existing.is_none()
         && let Some(conflict) = conflict_in_slots(tables, &range, has_priority)
     {
-        return step.refuse(space, Rejection::Locked(conflict), reply).map(|()| None);
+        return step.refuse(space, StepRejection::Locked(conflict), reply).map(|()| None);
     }
     let base = PrepareRecord::new(space, step.transaction, existing.as_ref());
     let mut prepared = PrepareRecord { last_slot: Some(last), locked_keys: None, ..base };
@@ -106,7 +106,7 @@ fn begin_range_prepare(
     if (holder.is_some() || tables.has_locked_slot_in(&range))
         && !is_planted(PlantedBug::RunOverHeldSlots)
     {
-        prepared.clear_context();
+        prepared.clear_execution_context();
         prepared.store(space, 0);
         space.exempt_record_from_limit();
         match holder {
@@ -146,7 +146,7 @@ fn finish_prepare(
         if step.group_wide { grouped::run_step(space, true, try_all) } else { try_all(space) }
     });
     prepared.writes_by_slot =
-        usage.group_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
+        usage.group_txn_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
     let growth = space.tables().memory().saturating_sub(before);
     let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
     // The prepare record takes more memory than its writes remove, but writes that free memory must not be rejected.
@@ -157,7 +157,7 @@ fn finish_prepare(
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
-    let validity = if is_time_set { validity } else { validity.apart() };
+    let validity = if is_time_set { validity } else { validity.without_bounds() };
     step.end_answer(space, &prepared, validity, reply);
     space.adds_data = adds_data;
     prepared.writes = tried?;
@@ -186,7 +186,7 @@ pub(crate) fn store_prepare_record(
 /// Returns whether `writes` only remove keys, so that their prepare record contains no values.
 fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     std::iter::from_fn(|| take_argument(&mut writes).and_then(arguments_of)).all(|args| {
-        let call = Call::resolve(space, &args);
+        let call = Call::from_args(space, &args);
         keyspace::is_flush(call) || call.command.is_some_and(|it| it.has(Flags::REMOVES_KEYS))
     })
 }
@@ -201,39 +201,41 @@ pub(crate) fn run_requests(
     replies: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
-    let is_grouped = space.key_usage.group_step.is_some();
+    let is_grouped = space.key_usage.group_txn_step.is_some();
     if is_grouped {
         prefetch::prefetch_requests(space.tables(), requests);
     }
     let mut arguments = Arguments::new();
     for (request, number) in requests.iter().zip(0..) {
-        let call = Call::resolve(space, arguments.parse(request).ok_or(MALFORMED)?);
+        let call = Call::from_args(space, arguments.parse(request).ok_or(MALFORMED)?);
         let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
         if !is_valid_request(call, space.slot_range.is_some())
             && !is_script
-            && !transfers::is_transfer(space, call)
+            && !transfers::is_transfer_request(space, call)
         {
             return Err(MALFORMED);
         }
         // Only writes are replayed at commit, so they are numbered separately from reads.
         let reads = call.is_read_only();
-        space.set_rng_position(if reads { !number } else { written } << RANDOM_STRIDE_BITS);
+        space.set_rng_position(if reads { !number } else { written } << RNG_BITS_PER_REQUEST);
         if !reads && !is_grouped {
             push_argument(&mut writes, request);
             written += 1;
         }
         let mut reply = space.inner_reply(buffer);
-        // If the last request is a flush, skip its dry run: no later request depends on it, so it may be of any size.
+        // Do not test-run a final `FLUSHDB` or `FLUSHALL`: no later request depends on it, and so it may be of any size.
         let is_last = number + 1 == requests.len() as u64;
         let outcome = if is_last && !is_final && keyspace::is_flush(call) {
             reply.ok();
             Ok(())
         } else if is_grouped {
-            awaited.run_and_track(space, |space| {
+            awaited.run_checking_conflicts(space, |space| {
                 grouped::run_request(space, call, request, &mut reply)
             })
         } else {
-            awaited.run_and_track(space, |space| transfers::run_request(space, call, &mut reply))
+            awaited.run_checking_conflicts(space, |space| {
+                transfers::run_request(space, call, &mut reply)
+            })
         };
         space.check_working_memory(replies.copied_bytes() + 2 * reply.len())?;
         let outcome = atomicity::check_call_limits(space, reply.len()).and(outcome);
@@ -245,7 +247,7 @@ pub(crate) fn run_requests(
         }
         if let Err(failure) = &outcome {
             reply.truncate(0);
-            if failure.is_limit() {
+            if failure.is_limit_error() {
                 reply.push_raw(&[&[LIMIT_ERROR_TAG], failure.message().as_bytes()].concat());
             } else {
                 reply.error(failure.message());
@@ -256,10 +258,10 @@ pub(crate) fn run_requests(
         }
         buffer = reply.into_bytes();
         let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
-        replies.push_raw(&digest_of(request).to_le_bytes());
+        replies.push_raw(&request_digest(request).to_le_bytes());
         replies.push_raw(&length.to_le_bytes());
         replies.push_raw(&buffer);
-        if outcome.is_err_and(|failure| failure.is_limit()) {
+        if outcome.is_err_and(|failure| failure.is_limit_error()) {
             break;
         }
         replies.check_size()?;
@@ -283,7 +285,7 @@ fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
 pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
     if let Ok(Some(prepared)) = PrepareRecord::find(space, it) {
         prepared.remove(space);
-        transfers::remove_staged_values(space, it.nonce);
+        transfers::remove_uploaded_values(space, it.nonce);
     }
     reply.ok();
     Ok(())
@@ -301,21 +303,21 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
         prepared.context = ExecutionContext::capture(space);
     }
     apply_prepared(space, &prepared)?;
-    transfers::remove_staged_values(space, transaction.nonce);
-    space.key_usage.role = LockRole::Command;
+    transfers::remove_uploaded_values(space, transaction.nonce);
+    space.key_usage.lock_behavior = LockBehavior::Command;
     if !commits_without_limits(space) {
         space.start_work_meter();
     }
     Ok(())
 }
 
-/// Executes the writes of the current slot's prepare record. Skips slots that are not owned: a recovery has reassigned
-/// them, or a backup is committing one slot at a time.
+/// Executes the writes of the current slot's prepare record. Skips slots that this group does not own: disaster
+/// recovery has reassigned them, or a backup is committing one slot at a time.
 pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.budget = MemoryBudget::UNLIMITED;
     }
-    space.key_usage.role = LockRole::Exempt;
+    space.key_usage.lock_behavior = LockBehavior::Exempt;
     if !prepared.writes_by_slot.is_empty() {
         prefetch::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
     }
@@ -350,9 +352,9 @@ fn run_slot_writes(
     let mut position = u64::from(position) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
     let mut arguments = Arguments::new();
     while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.parse(it)) {
-        space.set_rng_position(position << RANDOM_STRIDE_BITS);
+        space.set_rng_position(position << RNG_BITS_PER_REQUEST);
         position += 1;
-        let call = Call::resolve(space, args);
+        let call = Call::from_args(space, args);
         if commits_without_limits(space) {
             run_committed_write(space, call, writes.is_empty(), reply)?;
         } else {
@@ -369,7 +371,7 @@ fn run_committed_write(
     reply: &mut Reply,
 ) -> Outcome {
     reply.truncate(0);
-    // A final flush was not dry-run during the prepare, so no memory is reserved for its journal.
+    // A final `FLUSHDB` or `FLUSHALL` was not test-run when preparing, so no memory is reserved for undoing it.
     let outcome = if is_last && space.slot_range.is_some() && keyspace::is_flush(call) {
         flush_without_limits(space, call, reply)
     } else {
@@ -377,15 +379,15 @@ fn run_committed_write(
         transfers::run_request(space, call, reply)
     };
     match outcome {
-        // The prepare returned the same error, so the client already has it.
+        // Ignore an ordinary command error: the same error occurred when preparing, so the client already has it.
         Ok(()) | Err(Failure::Error(_)) => Ok(()),
         Err(failure) => {
-            Err(over_limit(format!("ERR a committed write failed: {}", failure.message())))
+            Err(limit_error(format!("ERR a committed write failed: {}", failure.message())))
         }
     }
 }
 
-/// Runs a flush of any size that ends its call. Nothing can fail from here on, so it needs no journal.
+/// Runs a call's final `FLUSHDB` or `FLUSHALL` without limits. Nothing can fail later, so no undo data is kept.
 pub(super) fn flush_without_limits(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
@@ -393,7 +395,7 @@ pub(super) fn flush_without_limits(
 ) -> Outcome {
     work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
     space.budget = MemoryBudget::UNLIMITED;
-    space.tables_mut().commit();
+    space.tables_mut().commit_journal();
     let outcome = call.run(space, reply);
     space.tables_mut().begin_journal();
     outcome

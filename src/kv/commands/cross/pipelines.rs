@@ -22,10 +22,10 @@ const LOCK_EXPIRED: Failure = static_error(
     "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
 );
 
-/// Handles `LOCKS TAKE`: locks the unlocked keys of a pipeline. It never waits, so it cannot deadlock.
+/// Locks those of a pipeline's `keys` that are free. It never waits, so it cannot deadlock.
 ///
-/// One command may push to a `recurring` key and another use it. A client blocked across groups could not be served
-/// between the two, so recurring keys are rejected in slots with such clients.
+/// `recurring` lists the keys that one command may push to and another use. A client blocked across groups could not be
+/// served between the two, so those keys are rejected in slots with such clients.
 pub(crate) fn take_locks(
     space: &mut Keyspace<'_>,
     nonce: u64,
@@ -40,7 +40,7 @@ pub(crate) fn take_locks(
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {
-                tables.serves(slot)
+                tables.serves_slot(slot)
                     && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
             })
             && find_conflicting_lock(tables, key, |it| {
@@ -69,7 +69,7 @@ pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Rep
     Ok(())
 }
 
-/// Handles `IN`: lets the call use the keys locked by pipeline `nonce`. The caller must revoke the access afterwards.
+/// Lets a command use the keys that its pipeline `nonce` has locked. The caller must revoke the access afterwards.
 pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
     if try_use_pipeline_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
         Ok(())
@@ -78,8 +78,8 @@ pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Out
     }
 }
 
-/// Runs the call under a pipeline's lock, and returns whether the lock still exists. Each use in a log entry renews the
-/// lease, so the pipeline may take any time.
+/// Lets the call use the keys that pipeline `nonce` has locked; false if the lock no longer exists. Each use in a log
+/// entry renews the lock's lease, so the pipeline may take any time.
 fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
     let Some(lock) = leases::find_by_owner(tables, slot, LockKind::Pipeline, nonce) else {
@@ -91,7 +91,7 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     };
     tables.grant_slot_access(slot);
     if leases::needs_renewal(tables, lock) && space.is_in_log_entry() {
-        let (record_slot, name) = (lock.home_slot, lock.name.clone());
+        let (record_slot, name) = (lock.record_slot, lock.name.clone());
         leases::put(space.tables_mut(), record_slot, &name, &[], LEASE_MS);
     }
     // A blocked client woken by one of the pipeline's commands is served after the remaining commands.
@@ -101,7 +101,7 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
 
 /// Makes a multi-slot read wait only for the pipeline locks that existed at its first attempt, so that it cannot starve
 /// (`PAST`). On the first attempt, returns an answer that lists those locks, if any.
-pub(crate) fn check_earlier_locks(
+pub(crate) fn check_older_pipeline_locks(
     space: &Keyspace<'_>,
     known: &[u8],
 ) -> Result<Option<Vec<u8>>, Failure> {

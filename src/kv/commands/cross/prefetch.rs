@@ -31,7 +31,8 @@ pub(super) fn prefetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
     fetcher.flush();
 }
 
-/// Prefetches the first key of each per-slot section of a prepare record. A multi-slot step stores one write per section.
+/// Prefetches the first key of each slot's prepared writes into the CPU cache. In a record that covers several slots,
+/// each `WriteSet` has only one write.
 pub(super) fn prefetch_slot_writes<'p>(
     tables: &SlotTables,
     parts: impl Iterator<Item = WriteSet<'p>>,

@@ -16,13 +16,13 @@ use crate::calls::keyspace::Keyspace;
 use crate::locks::conflicts::dummy_key_lock;
 use crate::state::transactions::transaction_of;
 
-/// The base-2 logarithm of how many random numbers are reserved for each request.
-pub(crate) const RANDOM_STRIDE_BITS: u32 = 40;
+/// Each request of a transaction gets its own range of the random sequence; this is log2 of the range's length.
+pub(crate) const RNG_BITS_PER_REQUEST: u32 = 40;
 
 /// The flag for per-slot random seeds, stored in the otherwise unused top bit of the encoded log position.
 const RNG_PER_SLOT_BIT: u32 = 1 << 31;
 
-/// Everything besides its keys that a command's effect depends on. It stays the same from the prepare to the commit.
+/// The time, random seed and limits on which a command's effect depends. They are fixed from prepare to commit.
 #[derive(Clone, Copy)]
 pub(crate) struct ExecutionContext {
     /// The slot's log time, and its offset to wall-clock time, in milliseconds.
@@ -36,7 +36,7 @@ pub(crate) struct ExecutionContext {
 
 pub(crate) struct PrepareRecord {
     pub(crate) transaction: Transaction,
-    /// The end of the lease, in the slot's time. Until it passes, the coordinator is assumed to be alive.
+    /// The time on the slot's clock until which the transaction's coordinator is assumed to be alive.
     pub(crate) lease_end_ms: u64,
     pub(crate) context: ExecutionContext,
     /// The last slot of the range, if the transaction locks a range that begins at this slot.
@@ -44,10 +44,10 @@ pub(crate) struct PrepareRecord {
     /// The locked keys. `None` if the whole range is locked or, before cluster version 5, the whole slot.
     pub(crate) locked_keys: Option<Vec<KeyLock>>,
     /// Whether the transaction already held its locks before this step. Not stored in the record.
-    pub(crate) is_renewed: bool,
+    pub(crate) already_held_locks: bool,
     /// The requests that may write, each encoded as a length-prefixed argument.
     pub(crate) writes: Vec<u8>,
-    /// The encoded writes of each slot. Used instead of `writes` if the record covers several slots of a group.
+    /// The encoded writes of each slot. Replaces `writes` if this prepare record covers several slots of a group.
     pub(crate) writes_by_slot: Vec<u8>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct PrepareRecord {
 pub(crate) struct WriteSet<'a> {
     pub(crate) slot: Slot,
     pub(crate) context: ExecutionContext,
-    /// The first write's position among the commands, which selects its random numbers.
+    /// The first write's index among the transaction's commands, so that the commit draws the same random numbers.
     pub(crate) position: u32,
     /// The writes, each encoded as a length-prefixed argument.
     pub(crate) writes: &'a [u8],
@@ -68,7 +68,7 @@ impl<'a> WriteSet<'a> {
         out.extend_from_slice(self.writes);
     }
 
-    /// Encodes a section of a prepare record that holds a single write.
+    /// Appends a single write to a prepare record, with its slot, execution context and command number.
     pub(crate) fn encode_single(
         slot: Slot,
         context: ExecutionContext,
@@ -105,10 +105,10 @@ impl ExecutionContext {
     pub(crate) fn capture(space: &Keyspace<'_>) -> Self {
         Self {
             now_ms: space.tables().now_ms(space.slot),
-            wall_offset_ms: space.wall_offset(),
+            wall_offset_ms: space.wall_offset_ms(),
             seed: space.log_origin.log_position,
             seeds_rng_per_slot: space.seeds_rng_per_slot(),
-            string_bytes_max: space.string_max as u64,
+            string_bytes_max: space.string_bytes_max as u64,
         }
     }
 
@@ -157,7 +157,7 @@ impl ExecutionContext {
 
     /// Returns whether the commands saw a key as expired that has not yet expired by the slot's real time.
     pub(crate) fn saw_premature_expiry(self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
-        let (last, _) = usage.expiries.get();
+        let (last, _) = usage.nearest_expiries.get();
         last != 0
             && self.now_ms.min(last.saturating_sub_signed(self.wall_offset_ms)) > space.now_ms()
     }
@@ -167,12 +167,12 @@ impl ExecutionContext {
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        let before = (space.tables().context(), space.log_origin, space.string_max);
+        let before = (space.tables().context(), space.log_origin, space.string_bytes_max);
         let offset = space.tables().offsets().get(space.slot);
         let now_ms = self.now_ms.saturating_add_signed(-offset);
         let wall_offset_ms = self.wall_offset_ms.saturating_add(offset);
         space.tables_mut().set_log_context(LogContext { now_ms, wall_offset_ms, ..before.0 });
-        space.string_max = usize::try_from(self.string_bytes_max).unwrap_or(usize::MAX);
+        space.string_bytes_max = usize::try_from(self.string_bytes_max).unwrap_or(usize::MAX);
         space.log_origin.log_position = self.seed;
         space.set_rng_position(0);
         let separated_draws = space.pinned_seeds_per_slot.replace(self.seeds_rng_per_slot);
@@ -182,7 +182,7 @@ impl ExecutionContext {
         space.budget.is_final_attempt = is_last_chance;
         space.pinned_seeds_per_slot = separated_draws;
         space.tables_mut().set_log_context(before.0);
-        (space.log_origin, space.string_max) = (before.1, before.2);
+        (space.log_origin, space.string_bytes_max) = (before.1, before.2);
         result
     }
 }
@@ -203,7 +203,7 @@ impl PrepareRecord {
             context,
             last_slot,
             locked_keys,
-            is_renewed: kept.is_some(),
+            already_held_locks: kept.is_some(),
             writes: Vec::new(),
             writes_by_slot: Vec::new(),
         }
@@ -217,8 +217,8 @@ impl PrepareRecord {
         [own].into_iter().chain(std::iter::from_fn(move || WriteSet::decode(&mut rest)))
     }
 
-    /// Marks the execution context as unset. Other transactions may still write in the range, so a later step sets it.
-    pub(crate) const fn clear_context(&mut self) {
+    /// Unsets the timestamp and random seed. They are set later, as other transactions may still write in the slot range.
+    pub(crate) const fn clear_execution_context(&mut self) {
         self.context.seed.index = Index::ZERO;
     }
 
@@ -228,7 +228,7 @@ impl PrepareRecord {
         space: &Keyspace<'_>,
         transaction: &Transaction,
     ) -> Result<Option<Self>, Answer<'static>> {
-        if let Some(lock) = stored_lock(space, transaction) {
+        if let Some(lock) = find_txn_lock(space, transaction) {
             let record = space.tables().lock_record(lock).and_then(Entry::text);
             let existing = record.and_then(|text| Self::decode(&text.bytes(), None));
             return Ok(
@@ -239,7 +239,7 @@ impl PrepareRecord {
             return Ok(None);
         }
         let single = Self::find_by_name(space, transaction, None);
-        match (single, Self::find_range(space, transaction, space.slot)) {
+        match (single, Self::find_for_slot_range(space, transaction, space.slot)) {
             (Ok(Some(existing)), _) | (_, Ok(Some(existing))) => Ok(Some(existing)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
             // A pipeline never waits for locks, so waiting for its lock cannot deadlock.
@@ -248,9 +248,9 @@ impl PrepareRecord {
         }
     }
 
-    /// Like [`Self::find`], but only for locked ranges that overlap the slots from this one to `last`. A range's owner
-    /// waits for all locks in the range, so it counts as the oldest transaction.
-    pub(crate) fn find_range(
+    /// Like [`Self::find`], but only for locked slot ranges that overlap the current slot through `last`. A transaction
+    /// that locks a range waits for all locks in it, so in a conflict it counts as the oldest.
+    pub(crate) fn find_for_slot_range(
         space: &Keyspace<'_>,
         transaction: &Transaction,
         last: Slot,
@@ -279,14 +279,14 @@ impl PrepareRecord {
     pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.locked_keys {
             None => Some(prepare_name(self.last_slot)),
-            Some(_) => stored_lock(space, &self.transaction).map(|it| it.name.clone()),
+            Some(_) => find_txn_lock(space, &self.transaction).map(|it| it.name.clone()),
         };
         if let Some(name) = name {
             space.record_cursor(&name).remove();
         }
     }
 
-    /// Runs `work` in the transaction's context, on its slot or range.
+    /// Runs `work` on the transaction's slot or slot range, with its stored timestamp and random seed.
     pub(crate) fn run_in_context<T>(
         &self,
         space: &mut Keyspace<'_>,
@@ -338,7 +338,7 @@ impl PrepareRecord {
             context,
             last_slot,
             locked_keys: None,
-            is_renewed: true,
+            already_held_locks: true,
             writes,
             writes_by_slot,
         })
@@ -346,7 +346,7 @@ impl PrepareRecord {
 }
 
 /// Returns the transaction's lock whose record is stored in the current slot.
-fn stored_lock<'a>(space: &'a Keyspace<'_>, transaction: &Transaction) -> Option<&'a Lock> {
+fn find_txn_lock<'a>(space: &'a Keyspace<'_>, transaction: &Transaction) -> Option<&'a Lock> {
     let mut owned = space.tables().locks_of(space.slot, LockKind::Prepared, transaction.nonce);
-    owned.find(|lock| lock.home_slot == space.slot)
+    owned.find(|lock| lock.record_slot == space.slot)
 }

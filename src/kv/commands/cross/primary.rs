@@ -8,7 +8,7 @@ use sunstar_base::Slot;
 use sunstar_store::table::records::{FENCE_RECORD, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
-use sunstar_txn::envelope::{Envelope, SlotExtent};
+use sunstar_txn::envelope::{CoveredSlots, Envelope};
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{write_answer, write_commit_header};
@@ -33,20 +33,22 @@ struct CommitAttempt {
     reply: Reply,
     remote_requests: Box<RemoteCalls>,
     key_usage: KeyUsage,
-    /// Whether the requests alone exceeded the call's memory limit, so that preparing them is pointless.
+    /// Whether the requests to other slots alone exceeded the memory limit, so that preparing them is pointless.
     is_too_large: bool,
 }
 
-/// A transaction's call, and the prepared replies of the other slots.
+/// A request to commit: the transaction's commands, and the replies that the other slots gave when preparing.
 #[derive(Clone, Copy)]
 pub(crate) struct CommitRequest<'a> {
     pub(crate) prepared_replies: &'a [u8],
-    /// The encoded map from slots to the slot with their group's prepare record, if the transaction prepares per group.
-    pub(crate) record_slots: Option<&'a [u8]>,
+    /// The encoded map from each slot to the slot that stores its group's prepare record. `None` if each slot is
+    /// prepared separately.
+    pub(crate) prepare_record_slots: Option<&'a [u8]>,
     pub(crate) call: &'a [&'a [u8]],
 }
 
-/// Handles `TRY` and `TRYHOLD`: runs the call, and commits it if the other slots have prepared all its requests.
+/// Runs a transaction in its primary slot (`TRY`, `TRYHOLD`), and commits it if the other slots have prepared all its
+/// requests.
 pub(crate) fn try_commit(
     space: &mut Keyspace<'_>,
     mut step: TxnStep,
@@ -61,7 +63,7 @@ pub(crate) fn try_commit(
         return write_answer(reply, &Answer::Aborted);
     }
     step.transaction.fence = fence;
-    let Some(mut prepared) = begin(space, &step, SlotExtent::Slot, reply)? else {
+    let Some(mut prepared) = begin(space, &step, CoveredSlots::Slot, reply)? else {
         return Ok(());
     };
     step.set_time(space, &mut prepared);
@@ -96,7 +98,8 @@ pub(crate) fn try_commit(
         return step.refuse(space, refusal, reply);
     }
     if is_too_large
-        || outcome.as_ref().is_err_and(Failure::is_limit) && !remote_requests.has_guessed()
+        || outcome.as_ref().is_err_and(Failure::is_limit_error)
+            && !remote_requests.has_guessed_reply()
     {
         return outcome;
     }
@@ -117,11 +120,14 @@ pub(crate) fn try_commit(
 impl<'a> CommitRequest<'a> {
     fn decode(self, space: &Keyspace<'_>) -> Result<(Box<RemoteCalls>, &'a [&'a [u8]]), Failure> {
         let mut remote = Box::new(RemoteCalls::new(self.prepared_replies).ok_or(MALFORMED)?);
-        if let Some(delegates) = self.record_slots {
-            remote.record_slots = Some(Keepers::read(delegates, space.slot).ok_or(MALFORMED)?);
+        if let Some(delegates) = self.prepare_record_slots {
+            remote.prepare_record_slots =
+                Some(Keepers::read(delegates, space.slot).ok_or(MALFORMED)?);
         }
         let call = match Envelope::read(self.call) {
-            Some(Envelope::WholeKeyspace(range_starts, call)) if self.record_slots.is_none() => {
+            Some(Envelope::WholeKeyspace(range_starts, call))
+                if self.prepare_record_slots.is_none() =>
+            {
                 remote.slot_ranges =
                     Some(SlotRanges::read(range_starts, space.slot).ok_or(MALFORMED)?);
                 call
@@ -142,7 +148,7 @@ impl CommitAttempt {
         let mut reply = space.new_client_reply(Vec::new());
         space.remote_calls = Some(remote);
         space.wait_attempt =
-            if step.is_for_woken_waiter() { WaitAttempt::Last } else { WaitAttempt::NoWait };
+            if step.is_for_woken_waiter() { WaitAttempt::TimedOut } else { WaitAttempt::NoWait };
         let mut run = |space: &mut Keyspace<'_>| {
             let outcome =
                 prepared.context.run_within(space, |space| run_call(space, call, &mut reply));
@@ -168,7 +174,7 @@ impl CommitAttempt {
         if others.locked_at > space.unix_ms() + 2 * SKEW_MAX_MS {
             others.locked_at = 0;
         }
-        others.and(validity_window(space, &self.key_usage))
+        others.intersect(validity_window(space, &self.key_usage))
     }
 
     /// Returns a later timestamp with which the call must rerun, if any (`txn/dating`). Time must not go backwards
@@ -179,9 +185,9 @@ impl CommitAttempt {
         prepared: &PrepareRecord,
         validity: ValidityWindow,
     ) -> Option<u64> {
-        let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
-        let for_script =
-            (self.remote_requests.has_read_clock && !prepared.is_renewed).then(|| space.unix_ms());
+        let for_expiry = validity.expired_before_lock().then_some(validity.locked_at);
+        let for_script = (self.remote_requests.has_read_clock && !prepared.already_held_locks)
+            .then(|| space.unix_ms());
         for_expiry.max(for_script).filter(|&unix_ms| unix_ms > prepared.context.unix_ms())
     }
 }
@@ -194,7 +200,7 @@ fn commit(
     outcome: Result<Reply, Failure>,
     reply: &mut Reply,
 ) -> Outcome {
-    record_commit(space, transaction, remote.slots(), reply)?;
+    record_commit(space, transaction, remote.participant_slots(), reply)?;
     match outcome {
         Ok(response) => reply.append(response),
         Err(failure) => reply.error(failure.message()),
@@ -202,7 +208,7 @@ fn commit(
     Ok(())
 }
 
-/// Stores the commit decision for `slots`, and writes the header of the answer.
+/// Stores the commit decision for the participant `slots`, and starts the response to the coordinator.
 pub(crate) fn record_commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
@@ -224,7 +230,7 @@ pub(crate) fn record_commit(
 /// Runs a transaction's call, which may bundle the calls of several clients.
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match Envelope::read(call) {
-        Some(Envelope::SharedCalls(calls)) => run_batched_calls(space, calls, reply),
+        Some(Envelope::MultiClientCalls(calls)) => run_batched_calls(space, calls, reply),
         Some(Envelope::ServeWaiters(id, pop @ [_, ..]))
             if space.remote_calls.is_some() && space.rules().serves_guests() =>
         {
@@ -242,15 +248,14 @@ fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Repl
     for call in calls {
         let start = reply.len();
         let args = arguments.parse(call).ok_or(MALFORMED)?;
-        let outcome = awaited.run_and_track(space, |space| space.call(args, reply));
+        let outcome = awaited.run_checking_conflicts(space, |space| space.call(args, reply));
         reply.catch_error(start, outcome)?;
         atomicity::check_reply_limits(space, reply)?;
     }
     Ok(())
 }
 
-/// Handles `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a
-/// lease.
+/// Returns a transaction's outcome (`RESOLVE`). Aborts it if undecided, once its lease ends or its coordinator asks.
 pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
@@ -264,7 +269,7 @@ pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -
             return Answer::Alive;
         }
         prepared.remove(space);
-        transfers::remove_staged_values(space, transaction.nonce);
+        transfers::remove_uploaded_values(space, transaction.nonce);
     }
     let fence = current_abort_fence(space);
     // Prevent a commit by raising the slot's fence counter above the transaction's copy, which may be higher than the

@@ -7,7 +7,7 @@ use sunstar_base::scope::Scope;
 use crate::calls::failure::{Failure, owned_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::legacy::ScriptRequest;
-use crate::calls::remote::digest_of;
+use crate::calls::remote::request_digest;
 
 /// The reply to a request, or `None` if the target slot has not prepared it yet. Scripts get a guess instead.
 pub(super) type Response = Option<Vec<u8>>;
@@ -38,7 +38,8 @@ fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Fa
     Ok(Some(reply.into_bytes()))
 }
 
-/// Executes a request in another slot of the primary's group. It shares the commit's log entry, so needs no prepare.
+/// Executes a request for another slot of the primary slot's group. It runs in the committing log entry, so it need not
+/// be prepared.
 fn run_in_group(
     space: &mut Keyspace<'_>,
     slot: Slot,
@@ -47,8 +48,8 @@ fn run_in_group(
     if space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
-    if !space.tables().serves(slot) {
-        return Err(space.abort_step());
+    if !space.tables().serves_slot(slot) {
+        return Err(space.abort_group_txn_step());
     }
     let remote = space.remote_calls.take();
     let response =
@@ -63,7 +64,7 @@ pub(super) fn request_from_slot(
     slot: Slot,
     words: &[&[u8]],
 ) -> Result<Response, Failure> {
-    let response = request_verbatim(space, slot, words)?;
+    let response = request_keeping_errors(space, slot, words)?;
     if let Some([b'-', text @ .., b'\r', b'\n']) = response.as_deref() {
         return Err(owned_error(String::from_utf8_lossy(text).into_owned()));
     }
@@ -71,21 +72,22 @@ pub(super) fn request_from_slot(
 }
 
 /// Like [`request_from_slot`], but returns an error reply as a normal response.
-pub(super) fn request_verbatim(
+pub(super) fn request_keeping_errors(
     space: &mut Keyspace<'_>,
     slot: Slot,
     args: &[&[u8]],
 ) -> Result<Response, Failure> {
-    let slot = match space.remote_calls.as_ref().and_then(|remote| remote.record_slots.as_ref()) {
-        None => slot,
-        Some(delegates) => match delegates.delegate_of(slot) {
-            None => return Err(space.abort_step()),
-            Some(record_slot) if record_slot == delegates.primary() => {
-                return run_in_group(space, slot, args);
-            }
-            Some(record_slot) => record_slot,
-        },
-    };
+    let slot =
+        match space.remote_calls.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref()) {
+            None => slot,
+            Some(delegates) => match delegates.delegate_of(slot) {
+                None => return Err(space.abort_group_txn_step()),
+                Some(record_slot) if record_slot == delegates.primary() => {
+                    return run_in_group(space, slot, args);
+                }
+                Some(record_slot) => record_slot,
+            },
+        };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();
     space.remote_calls.iter_mut().for_each(|remote| remote.request_bytes += bytes);
     space.check_working_memory(0)?;
@@ -99,16 +101,16 @@ pub(super) fn request_verbatim(
     if !space.is_in_script {
         return Ok(remote.request(slot, &request)?.map(<[u8]>::to_vec));
     }
-    remote.check_guess_limit()?;
+    remote.check_guessed_reply_limit()?;
     let response = remote.request(slot, &request)?.map(<[u8]>::to_vec);
     if response.as_ref().is_some_and(|it| it.starts_with(b"-")) {
         return Ok(response);
     }
     let script_request =
-        ScriptRequest { database: space.scope.database, args, digest: digest_of(&request) };
+        ScriptRequest { database: space.scope.database, args, digest: request_digest(&request) };
     let response = response.or_else(|| remote.earlier_reply(slot, script_request.digest));
     if let Some(reply) = &response {
-        script_request.record_reply_hints(reply, &mut remote.reply_hints);
+        script_request.record_predictions(reply, &mut remote.reply_predictions);
     }
-    Ok(response.or_else(|| script_request.predict_reply(&mut remote.reply_hints)))
+    Ok(response.or_else(|| script_request.predict_reply(&mut remote.reply_predictions)))
 }

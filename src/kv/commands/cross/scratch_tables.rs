@@ -25,7 +25,7 @@ pub(super) fn run_on_scratch<T>(
     let mut copies =
         Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.call_context());
     copies.scope = Scope { is_across: true, ..space.scope };
-    (copies.owner_id, copies.is_in_script) = (space.owner_id, space.is_in_script);
-    copies.working_bytes = to_usize(space.used_bytes());
+    (copies.chunk_owner, copies.is_in_script) = (space.chunk_owner, space.is_in_script);
+    copies.working_memory_bytes = to_usize(space.used_bytes());
     work(&mut copies)
 }

@@ -80,18 +80,19 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if space.remote_calls.is_none() || !sort::has_patterns(args) {
         return sort::sort(space, args, reply);
     }
-    // The commands that replace the `SORT` send their own keyspace events.
-    let touches = space.tables_mut().events_mut().replace_changes(None);
+    // Stop tracking key changes: the commands into which the `SORT` is split send their own keyspace events.
+    let touches = space.tables_mut().events_mut().replace_key_changes(None);
     let outcome = run_cross_slot(space, args, reply);
-    space.tables_mut().events_mut().replace_changes(touches);
+    space.tables_mut().events_mut().replace_key_changes(touches);
     outcome
 }
 
-/// Returns whether a keyless dry run can predict a multi-slot command's requests, which saves a round trip.
+/// Returns whether a command's requests to its slots can be predicted without reading keys, which saves a round trip.
 const fn has_predictable_requests(id: Id) -> bool {
     match id {
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
-        // Blocking pops are predictable: the gateway has found an element in the last key, and made its slot the primary.
+        // A blocking pop's requests are known in advance: the gateway has found an element in the last key, and made
+        // that key's slot the transaction's primary slot.
         id => matches!(
             id,
             Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP
@@ -206,7 +207,7 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 
 /// Adds an element that was removed from another key. This is not new data, so a full node accepts it.
 fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
-    // Send a plain command in a trial run: the gateway marks it as a move itself, based on its own cluster version.
+    // In a trial run, send an ordinary push: the gateway itself marks the element as moved, if its cluster version allows.
     if !space.rules().carries_elements() || space.trial_run_state.is_some() {
         return run_in_key_slot(space, &[name, key, element]).map(drop);
     }
@@ -253,7 +254,7 @@ fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Resu
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
     Ok(has_type(space, key, name)?
-        .is_some_and(|is_right| is_right || space.wait_attempt != WaitAttempt::Last))
+        .is_some_and(|is_right| is_right || space.wait_attempt != WaitAttempt::TimedOut))
 }
 
 fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -270,7 +271,7 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         let response = match run_in_slot_of(space, key, &request) {
             // After blocking, the only possible new error is a wrong type, and the reader skips such keys.
             Err(Failure::Error(_))
-                if space.wait_attempt == WaitAttempt::Last && args.id() == Id::XREAD =>
+                if space.wait_attempt == WaitAttempt::TimedOut && args.id() == Id::XREAD =>
             {
                 None
             }

@@ -16,7 +16,7 @@ use crate::state::transactions::transaction_of;
 pub(crate) fn collect_txn_traces(
     tables: &SlotTables,
 ) -> impl Iterator<Item = (Transaction, Trace)> {
-    tables.unfinished_records().flat_map(|(slots, is_prepared, record)| {
+    tables.unfinished_txn_records().flat_map(|(slots, is_prepared, record)| {
         let bytes = record.text().unwrap_or_default().bytes();
         let traces = if is_prepared {
             PrepareRecord::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
@@ -28,7 +28,7 @@ pub(crate) fn collect_txn_traces(
     })
 }
 
-/// Describes a prepare record: one trace for its own slot or range, and one for each other slot that it writes.
+/// Summarizes a prepare record for recovery: one item for its slot or range, and one per other slot that it writes.
 fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
     let mut writes = BTreeMap::<_, Vec<u8>>::new();
     for part in prepared.all_writes(*slots.start()) {

@@ -5,10 +5,10 @@
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, EventRule, Flags};
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::{STAGED_PREFIX, staged_value_name};
+use sunstar_store::table::records::{STAGED_DATA_PREFIX, staged_value_name};
 use sunstar_txn::encoding::take_word;
 
 use crate::calls::call::Call;
@@ -19,28 +19,28 @@ use crate::calls::{Args, Outcome};
 use crate::commands::notifications;
 
 /// The request `INSTALL key times form value command…`, which stores a value from another slot. `times`: the source
-/// slot's time and the expiry. `form`: the value's encoding, [`STAGED_ENCODING`] if `value` names a record, or empty to
+/// slot's time and the expiry. `form`: the value's encoding, [`UPLOADED_VALUE_ENCODING`] if `value` names a record, or empty to
 /// remove the key.
 pub(crate) const STORE_VALUE_REQUEST: &[u8] = b"INSTALL";
-pub(crate) const STAGED_ENCODING: &[u8] = b"staged";
+pub(crate) const UPLOADED_VALUE_ENCODING: &[u8] = b"staged";
 
-/// `VACATE key command…`: removes the key that a value was moved from.
+/// The internal request `VACATE key command…`, which removes the source key of a value moved to another slot.
 pub(crate) const REMOVE_SOURCE_REQUEST: &[u8] = b"VACATE";
 
 /// `CARRY command key element`: a push or `SADD` of an element moved from another slot. Gateways send it once cluster
 /// version 6 is active, even if the receiving group has not adopted that version yet.
 pub(crate) const ADD_ELEMENT_REQUEST: &[u8] = b"CARRY";
 
-pub(super) fn is_transfer(space: &Keyspace<'_>, call: Call<'_>) -> bool {
+pub(super) fn is_transfer_request(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     call.command.is_none()
         && matches!(call.args[0], STORE_VALUE_REQUEST | REMOVE_SOURCE_REQUEST | ADD_ELEMENT_REQUEST)
         && space.rules().has_rehearsals()
 }
 
-/// Executes a transaction's request: `INSTALL`, `VACATE`, `CARRY` or an ordinary command.
+/// Executes a transaction's request: an ordinary command, or an internal one that moves data between slots.
 #[inline]
 pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
-    if !is_transfer(space, call) {
+    if !is_transfer_request(space, call) {
         return call.run(space, reply);
     }
     if let [ADD_ELEMENT_REQUEST, ref command @ ..] = *call.args {
@@ -75,7 +75,7 @@ fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Re
     outcome
 }
 
-/// Checks the key against the locks, and returns the client's command.
+/// Checks that `key` is accessible and unlocked, and parses `all` as the client's command that moves the value.
 fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
     space.check_key(key)?;
     space.check_key_lock(key, LockMode::Exclusive)?;
@@ -93,11 +93,10 @@ fn decode_moved_value(
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),
-        STAGED_ENCODING if value.first() == Some(&STAGED_PREFIX) => {
+        UPLOADED_VALUE_ENCODING if value.first() == Some(&STAGED_DATA_PREFIX) => {
             let (entry, before) = (space.record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;
-            // Empty the record instead of removing it, because the cleanup of staged values stops at the first missing
-            // record.
+            // Empty the uploaded value's record instead of removing it, because cleanup stops at the first missing record.
             space.put_record(value, &[], 0);
             let journaled = space.tables().journal_bytes() - before;
             let shared = entry.shared_value_memory().under(space.rules());
@@ -105,7 +104,7 @@ fn decode_moved_value(
             Ok(Some(entry))
         }
         &[flags] => {
-            let form = Format::validate(flags, value).filter(|it| !it.is_continuation());
+            let form = ValueFormat::validate(flags, value).filter(|it| !it.is_continuation());
             Ok(Some(Entry::from_part(form.ok_or(MALFORMED)?, value)))
         }
         _ => Err(MALFORMED),
@@ -138,7 +137,7 @@ fn store_moved_value(
 }
 
 /// Removes the temporary records of the values that a transaction uploaded to the slot. They are numbered without gaps.
-pub(crate) fn remove_staged_values(space: &mut Keyspace<'_>, nonce: u64) {
+pub(crate) fn remove_uploaded_values(space: &mut Keyspace<'_>, nonce: u64) {
     for name in (0..).map(|number| staged_value_name(nonce, number)) {
         if space.record(&name).is_none() {
             return;

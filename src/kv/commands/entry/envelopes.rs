@@ -17,8 +17,8 @@ use crate::commands::transactions::once;
 use crate::commands::trial_run::prepare;
 use crate::locks::queue::{self, WantedLocks};
 
-/// Runs a transaction step. A step unknown to the cluster version, or sent to the wrong slot, counts as malformed.
-pub(super) fn run_step(
+/// Runs a request of a transaction's coordinator. It is malformed if the cluster version lacks it or the slot is wrong.
+pub(super) fn run_txn_step(
     space: &mut Keyspace<'_>,
     step: &StepCall<'_>,
     reply: &mut Reply,
@@ -26,7 +26,7 @@ pub(super) fn run_step(
     let (rules, slot) = (space.rules(), space.slot);
     let txn_step = |header| TxnStep::new(header, rules);
     let is_primary = |transaction: Transaction| transaction.home == slot;
-    if step.header().is_some_and(|it| it.is_grouped) && !rules.prepares_groups() {
+    if step.header().is_some_and(|it| it.covers_group) && !rules.prepares_groups() {
         return Err(MALFORMED);
     }
     match *step {
@@ -38,11 +38,11 @@ pub(super) fn run_step(
         StepCall::Try { header, locks_primary, votes: prepared_replies, delegates, call }
             if is_primary(header.transaction) =>
         {
-            let record_slots = header.is_grouped.then_some(delegates);
-            let work = primary::CommitRequest { prepared_replies, record_slots, call };
+            let prepare_record_slots = header.covers_group.then_some(delegates);
+            let work = primary::CommitRequest { prepared_replies, prepare_record_slots, call };
             primary::try_commit(space, txn_step(header), locks_primary, work, reply)
         }
-        StepCall::Hold(header, requests, extent) => {
+        StepCall::PrepareCommands(header, requests, extent) => {
             participant::prepare(space, &txn_step(header), requests, extent, reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
@@ -53,12 +53,16 @@ pub(super) fn run_step(
         {
             prepare::commit(space, &txn_step(header), [written, commit_calls, body], extent, reply)
         }
-        StepCall::Apply(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
+        StepCall::CommitPrepared(it) => {
+            participant::commit_prepared(space, &it).map(|()| reply.ok())
+        }
         StepCall::Abort(it) => participant::abort(space, &it, reply),
-        StepCall::Resolve(it) if is_primary(it) => {
+        StepCall::ResolveDecision(it) if is_primary(it) => {
             write_answer(reply, &primary::resolve_txn(space, &it))
         }
-        StepCall::Forget(it) if is_primary(it) => primary::forget_decision(space, &it, reply),
+        StepCall::RemoveDecision(it) if is_primary(it) => {
+            primary::forget_decision(space, &it, reply)
+        }
         _ => Err(MALFORMED),
     }
 }
@@ -82,19 +86,19 @@ pub(super) fn run_lock_call(
             queue::dequeue(space.tables_mut(), slot, ticket);
             reply.ok();
         }
-        LockCall::Acquire { nonce, ticket, keys, repeated_keys } => {
+        LockCall::Acquire { nonce, queue_ticket: ticket, keys, repeated_keys } => {
             let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
             pipelines::take_locks(space, nonce, ticket, list(keys)?, &list(repeated_keys)?, reply);
         }
-        LockCall::WatchOnce { id, remaining_ms, token, sequence } => {
-            let ready = once::skips_execution(space, token, sequence).then_some(0);
-            blocking::answer_watcher(space, id, remaining_ms, ready, reply);
+        LockCall::WaitForOnceResult { id, remaining_ms, token, sequence } => {
+            let ready = once::would_skip_command(space, token, sequence).then_some(0);
+            blocking::write_watch_reply(space, id, remaining_ms, ready, reply);
         }
-        LockCall::Watch { id, start, left_ms, command } => {
-            let ready = blocking::watch(space, id, start, left_ms == 0, command)?;
-            blocking::answer_watcher(space, id, left_ms, ready, reply);
+        LockCall::WaitForKeys { id, waiting_since, remaining_ms: left_ms, command } => {
+            let ready = blocking::watch(space, id, waiting_since, left_ms == 0, command)?;
+            blocking::write_watch_reply(space, id, left_ms, ready, reply);
         }
-        LockCall::Unwatch(id) => {
+        LockCall::CancelWait(id) => {
             blocking::unwatch(space, id);
             reply.ok();
         }

@@ -22,7 +22,7 @@ use crate::api::memory_budget::OutOfMemory;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::inline_args::Arguments;
-use crate::calls::keyspace::{CallContext, Keyspace, LogOrigin};
+use crate::calls::keyspace::{CallContext, GroupLogPosition, Keyspace};
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, atomicity};
 use crate::locks::conflicts::Conflict;
@@ -47,7 +47,7 @@ pub(crate) fn execute(
         return Ok(Status::WrongSlot);
     }
     let mut space = Keyspace::for_write(state, run_command, slot, bounds);
-    space.string_max = string_max;
+    space.string_bytes_max = string_max;
     if by_hash::has_missing_source(&space, call) {
         return Ok(Status::WindowExceeded);
     }
@@ -55,12 +55,13 @@ pub(crate) fn execute(
     space.start_work_meter();
     let outcome = match Arguments::new().parse(call) {
         None => Err(MALFORMED),
-        Some(args) if space.is_undoable() => {
+        Some(args) if space.rolls_back_on_limit() => {
             atomicity::run_atomically(&mut space, &mut reply, |space, reply| {
-                run_unwrapped(space, args, reply).and_then(|()| stage::stage_reply(space, reply))
+                unwrap_and_run(space, args, reply)
+                    .and_then(|()| stage::store_long_reply(space, reply))
             })
         }
-        Some(args) => run_unwrapped(&mut space, args, &mut reply),
+        Some(args) => unwrap_and_run(&mut space, args, &mut reply),
     };
     space.tables().revoke_slot_access();
     if let Err(Failure::NoMemory(oom)) = outcome {
@@ -78,7 +79,7 @@ pub(crate) fn execute_read(
     slot: Slot,
     owner: Option<Owner>,
     call: &[u8],
-    origin: LogOrigin,
+    origin: GroupLogPosition,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
     if let Some(answer) = lock_free_reads::get_with_change_index(state, origin, slot, call) {
@@ -95,7 +96,7 @@ fn answer_read(
     slot: Slot,
     owner: Option<Owner>,
     call: &[u8],
-    origin: LogOrigin,
+    origin: GroupLogPosition,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
     let mut space = Keyspace::for_read(state, run_command, slot, origin, limits);
@@ -110,7 +111,7 @@ fn answer_read(
         return (Status::Ok, chunk);
     }
     let mut envelope = Envelope::read(args);
-    if let Some(Envelope::Step(
+    if let Some(Envelope::TxnStep(
         step @ (StepCall::TrialRead(..) | StepCall::Malformed(Some(Step::Ask))),
     )) = &envelope
     {
@@ -120,7 +121,7 @@ fn answer_read(
     if by_hash::has_missing_source(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    space.touches_keys = !matches!(envelope, Some(Envelope::NoTouch(_)));
+    space.updates_access_stats = !matches!(envelope, Some(Envelope::NoTouch(_)));
     if let Some(Envelope::NoTouch(call)) = envelope {
         (args, envelope) = (call, Envelope::read(call));
     }
@@ -129,7 +130,7 @@ fn answer_read(
         return finish_reply(&space, Err(space.conflict(Conflict::with_locked_slot(slot))), reply);
     }
     let step = match &envelope {
-        Some(Envelope::Step(step)) if space.rules().has_holds() => Some(step),
+        Some(Envelope::TxnStep(step)) if space.rules().has_holds() => Some(step),
         _ => None,
     };
     let args = match (opened, step) {
@@ -141,7 +142,7 @@ fn answer_read(
         }
         (_, Some(StepCall::ReadAfter { awaited_locks, call })) => {
             match awaited_locks.map_or(Ok(None), |awaited_locks| {
-                pipelines::check_earlier_locks(&space, awaited_locks)
+                pipelines::check_older_pipeline_locks(&space, awaited_locks)
             }) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
@@ -150,7 +151,7 @@ fn answer_read(
         }
         _ => return finish_reply(&space, Err(MALFORMED), reply),
     };
-    let call = Call::resolve(&space, args);
+    let call = Call::from_args(&space, args);
     if !call.is_read_only() {
         return (Status::UnknownCommand, Vec::new());
     }
@@ -159,28 +160,28 @@ fn answer_read(
         Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
         Some(StepCall::ReadAge(_)) => lock_free_reads::read_age(&mut space, call, &mut reply),
         Some(StepCall::Read(_)) => {
-            lock_free_reads::read_with_stamp(&mut space, call, true, &mut reply)
+            lock_free_reads::read_with_version_hash(&mut space, call, true, &mut reply)
         }
         Some(StepCall::ReadVersion(_)) => {
-            lock_free_reads::read_with_stamp(&mut space, call, false, &mut reply)
+            lock_free_reads::read_with_version_hash(&mut space, call, false, &mut reply)
         }
         _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
-    if space.is_undoable() {
+    if space.rolls_back_on_limit() {
         outcome = outcome.and_then(|()| atomicity::check_call_limits(&space, reply.len()));
     }
     finish_read(&space, outcome, reply)
 }
 
-/// Loads the scripts of a `SOURCES` envelope, and enters the pipeline lock that a `CROSS IN` envelope names. Returns the
-/// inner call, and leaves that call's envelope in `envelope`.
+/// Unwraps a command: loads the script sources sent with it, and gives it access to its pipeline's locked keys. Returns
+/// the inner command, and leaves that command's own wrapper in `envelope`.
 #[inline]
 fn unwrap_envelopes<'a>(
     space: &mut Keyspace<'_>,
     mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
 ) -> Result<CallArgs<'a>, Failure> {
-    // `STAGE` may wrap `SOURCES`, so allowing `SOURCES` to wrap `STAGE` would permit unbounded nesting.
+    // A chunked upload (`STAGE`) may contain a script source wrapper, so the reverse would allow unbounded nesting.
     if let Some(Envelope::ScriptSources(list, call @ [name, ..])) = *envelope
         && *name != STAGE
         && space.rules().keeps_scripts()
@@ -189,7 +190,9 @@ fn unwrap_envelopes<'a>(
         (args, *envelope) = (call, Envelope::read(call));
     }
     match *envelope {
-        Some(Envelope::Step(StepCall::UnderLock { nonce, call })) if space.rules().has_holds() => {
+        Some(Envelope::TxnStep(StepCall::RunUnderLock { nonce, call }))
+            if space.rules().has_holds() =>
+        {
             *envelope = Envelope::read(call);
             pipelines::require_pipeline_lock(space, nonce.ok_or(MALFORMED)?).map(|()| call)
         }
@@ -200,41 +203,43 @@ fn unwrap_envelopes<'a>(
 /// Creates an empty reply. It may exceed a frame if `owner` is given and the cluster version supports chunked replies.
 #[inline]
 fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
-    space.owner_id = owner.filter(|_| space.rules().has_long_values());
+    space.chunk_owner = owner.filter(|_| space.rules().has_long_values());
     space.new_client_reply(buffer)
 }
 
-fn run_unwrapped(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut envelope = Envelope::read(args);
     let args = unwrap_envelopes(space, args, &mut envelope)?;
     // The internal calls below are not in the command table, so that they cannot be nested in another call.
     let rules = space.rules();
     let outcome = match (&envelope, args) {
-        (Some(Envelope::Step(step)), _) if rules.has_holds() => {
-            envelopes::run_step(space, step, reply)
+        (Some(Envelope::TxnStep(subcommand)), _) if rules.has_holds() => {
+            envelopes::run_txn_step(space, subcommand, reply)
         }
-        (Some(Envelope::Locks(call)), _) if rules.locks_keys() => {
+        (Some(Envelope::LockRequest(call)), _) if rules.locks_keys() => {
             envelopes::run_lock_call(space, call, reply)
         }
         (_, [STAGE, ..]) if rules.has_long_values() => {
-            stage::handle_stage(space, args, run_unwrapped, reply)
+            stage::handle_stage(space, args, unwrap_and_run, reply)
         }
         _ if space.tables().is_slot_locked(space.slot) => {
             Err(space.conflict(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
-        (Some(Envelope::BlockingWait { step, id, call: call @ [_, ..] }), _)
+        (Some(Envelope::BlockingWait { subcommand, id, call: call @ [_, ..] }), _)
             if rules.has_blocking_commands() =>
         {
-            let outcome = blocking::handle_block(space, step, id, call, reply);
-            // Blocking commands only move elements, and pushing an element back must not fail for lack of memory.
+            let outcome = blocking::handle_block(space, subcommand, id, call, reply);
+            // Do not count this as new data: blocking commands only move elements, and undoing a pop must not fail for
+            // memory.
             space.adds_data = false;
             if space.has_lock_conflict { Err(Failure::Locked) } else { outcome }
         }
-        _ => Call::resolve(space, args).run_with_dispatcher(run_command, space, reply),
+        _ => Call::from_args(space, args).run_with_dispatcher(run_command, space, reply),
     };
-    if !(space.is_undoable() && outcome.as_ref().is_err_and(Failure::is_limit)) {
-        // A blocked client may use any key of the slot, so it must not bypass other clients' locks or reservations.
+    if !(space.rolls_back_on_limit() && outcome.as_ref().is_err_and(Failure::is_limit_error)) {
+        // Give up this call's lock privileges first: a blocked client may use any key of the slot, and must not bypass
+        // other clients' locks or reservations.
         space.tables().revoke_access_if_shared();
         space.key_usage.lock_requester.priority = None;
         blocking::serve_waiters(space);
@@ -255,7 +260,7 @@ fn finish_reply(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (St
         reply.truncate(0);
         match failure {
             Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
-            Failure::Locked => return (Status::WrongSlot, space.encode_wanted_locks()),
+            Failure::Locked => return (Status::WrongSlot, space.encode_locks_to_await()),
             _ => reply.error(failure.message()),
         }
     }

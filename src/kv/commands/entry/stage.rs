@@ -12,10 +12,10 @@ use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::STAGED_PREFIX;
+use sunstar_store::table::records::STAGED_DATA_PREFIX;
 
 use super::staged_acl;
-use crate::calls::failure::{Failure, MALFORMED, over_limit};
+use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, atomicity};
@@ -25,10 +25,10 @@ use crate::state::long_replies::reply_handle;
 /// The TTL of a staged call after its latest chunk, in milliseconds. A staged reply gets one more second per MiB.
 const STAGED_TTL_MS: u64 = 60_000;
 
-/// The size limit of a reply that is staged in a record, in bytes.
+/// The size limit in bytes of a write's reply that is stored for its client to fetch in chunks.
 const STAGED_REPLY_BYTES_MAX: usize = 2 << 30;
 
-/// The most bytes that one `STAGE GET` fetches.
+/// The most bytes of a long reply that a client can fetch with one request.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// A replica buffers long read replies up to this many bytes or half its state's size, whichever is larger.
@@ -44,7 +44,7 @@ pub(super) fn handle_stage(
     execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let (Some(stage), Some(owner)) = (Stage::read(args), space.owner_id) else {
+    let (Some(stage), Some(owner)) = (Stage::read(args), space.chunk_owner) else {
         return Err(MALFORMED);
     };
     if matches!(stage, Stage::Open(_) | Stage::Put(..)) {
@@ -55,10 +55,11 @@ pub(super) fn handle_stage(
             if length > LONG_CALL_MAX as u64 {
                 return Err(Failure::TooLarge);
             }
-            // Reject the call now rather than after most of it was sent. Replicas reserve the memory during the upload.
+            // Reject a call that cannot fit in memory before its chunks are uploaded. Replicas reserve the memory
+            // meanwhile.
             space.budget.check(space.tables().memory() + length, false)?;
             let token = new_token(space, owner);
-            space.put_record(&record_name(&token), &[], space.now_ms() + STAGED_TTL_MS);
+            space.put_record(&chunk_record_name(&token), &[], space.now_ms() + STAGED_TTL_MS);
             reply.push_raw(&Handle { token, length }.to_reply());
         }
         Stage::Put(token, offset, bytes) => return put_chunk(space, token, offset, bytes, reply),
@@ -66,7 +67,7 @@ pub(super) fn handle_stage(
             return run_staged_call(space, token, envelope, execute, reply);
         }
         Stage::Drop(token) => {
-            space.record_cursor(&record_name(token)).remove();
+            space.record_cursor(&chunk_record_name(token)).remove();
             reply.ok();
         }
         _ => return Err(MALFORMED),
@@ -81,8 +82,8 @@ fn put_chunk(
     bytes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let name = record_name(token);
-    let Some(length) = staged_bytes(space, &name).map(StrRef::len) else {
+    let name = chunk_record_name(token);
+    let Some(length) = stored_chunk_data(space, &name).map(StrRef::len) else {
         reply.push_raw(GONE);
         return Ok(());
     };
@@ -111,8 +112,8 @@ fn run_staged_call(
     execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let name = record_name(token);
-    let Some(text) = staged_bytes(space, &name) else {
+    let name = chunk_record_name(token);
+    let Some(text) = stored_chunk_data(space, &name) else {
         reply.push_raw(GONE);
         return Ok(());
     };
@@ -122,24 +123,24 @@ fn run_staged_call(
         {
             (call, Some(string.clone()))
         }
-        _ => (reassemble(before, after, text), None),
+        _ => (reassemble_call(before, after, text), None),
     };
-    // The call's growth is measured from the state's size without its staged chunks.
+    // Delete the uploaded chunks first, because the command's memory growth is measured without them.
     let bytes_before = space.tables().memory();
     space.record_cursor(&name).remove();
-    space.budget.exclude_staged_bytes(bytes_before - space.tables().memory());
+    space.budget.exclude_uploaded_bytes(bytes_before - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
         staged_acl::check_permissions(grants, &args)?;
     }
-    space.staged_value = value;
+    space.uploaded_value = value;
     let outcome = execute(space, &args, reply);
-    space.staged_value = None;
+    space.uploaded_value = None;
     outcome
 }
 
 /// If the uploaded bytes are just the value of a `SET`-like command, returns the call with that value left empty. The
-/// command then takes the value from [`Keyspace::staged_value`] without copying it.
+/// command then takes the value from [`Keyspace::uploaded_value`] without copying it.
 fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
     if u32::from_le_bytes(*announced) as usize != length || length <= VALUE_MAX {
@@ -155,11 +156,11 @@ fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<V
     is_value.then(|| [head, &[0; 4], after].concat())
 }
 
-fn reassemble(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
+fn reassemble_call(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
-        // The copy counts towards the time slice but not the work limit: the call pays for its arguments when it runs.
+        // Copying uses up the time slice but not the instruction limit: the arguments are charged when the command runs.
         meter::tick(block.len() as u64 / 8);
         call.extend_from_slice(block);
     }
@@ -167,37 +168,38 @@ fn reassemble(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     call
 }
 
-/// Moves a logged call's reply into a record if it exceeds a frame, and replies with a handle instead.
-pub(super) fn stage_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
+/// Stores a write's reply if it exceeds a frame, and replies with a handle by which the client fetches it in chunks.
+pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
     let length = reply.len();
-    let Some(owner) = space.owner_id.filter(|_| length > space.limits.inline_reply_bytes_max)
+    let Some(owner) = space.chunk_owner.filter(|_| length > space.limits.inline_reply_bytes_max)
     else {
         return Ok(());
     };
     atomicity::check_work_and_reply(space, length)?;
     if length > STAGED_REPLY_BYTES_MAX {
-        return Err(over_limit(format!(
+        return Err(limit_error(format!(
             "ERR the reply would exceed {STAGED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
         )));
     }
     // Count slightly less than the reply's length, so that a call which removes a value always has memory to return it.
     let counted_bytes = length.saturating_sub(length / 64) as u64;
     space.budget.check(space.tables().memory() + counted_bytes, false)?;
-    let string = reply.take_parts().into_string();
+    let string = reply.take_buffers().into_string();
     let (token, expiry) =
         (new_token(space, owner), space.now_ms() + STAGED_TTL_MS + length as u64 / 1_024);
-    space.record_cursor(&record_name(&token)).put_long_string(string, expiry);
+    space.record_cursor(&chunk_record_name(&token)).put_long_string(string, expiry);
     reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
 }
 
 /// Buffers a read's reply in this replica's memory if it exceeds a frame, and replies with a handle instead.
 pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
-    let Some(owner) = space.owner_id.filter(|_| reply.len() > space.limits.inline_reply_bytes_max)
+    let Some(owner) =
+        space.chunk_owner.filter(|_| reply.len() > space.limits.inline_reply_bytes_max)
     else {
         return;
     };
-    let (tables, parts) = (space.tables(), reply.take_parts());
+    let (tables, parts) = (space.tables(), reply.take_buffers());
     let (handle, bytes_max) =
         (reply_handle(owner, &parts), READ_BUFFER_BYTES_MIN.max(tables.memory() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
@@ -218,7 +220,7 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
     chunk.push(RAW);
     let now_ms = tables.read_time_ms();
     if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut chunk) {
-        let Some(text) = staged_bytes(space, &record_name(token)) else {
+        let Some(text) = stored_chunk_data(space, &chunk_record_name(token)) else {
             return Some(GONE.to_vec());
         };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
@@ -228,11 +230,11 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
     Some(chunk)
 }
 
-fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
+fn stored_chunk_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
     space.record(name).and_then(Entry::text)
 }
 
-/// Creates a staging token from the command's group and log position, which make it unique.
+/// Creates the ID of a chunked upload or reply. The command's group and log position make it unique.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     let (group, position) = (space.log_origin.group.0, space.log_origin.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &position.index.0.to_le_bytes()];
@@ -240,8 +242,8 @@ fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     token.try_into().expect("24 bytes")
 }
 
-fn record_name(token: &Token) -> [u8; 25] {
-    let mut name = [STAGED_PREFIX; 25];
+fn chunk_record_name(token: &Token) -> [u8; 25] {
+    let mut name = [STAGED_DATA_PREFIX; 25];
     name[1..].copy_from_slice(token);
     name
 }

@@ -21,7 +21,7 @@ pub(super) const fn handler(id: GeoCommand) -> Handler {
     match id {
         GeoCommand::GEOADD => geoadd,
         GeoCommand::GEODIST => geodist,
-        GeoCommand::GEOHASH | GeoCommand::GEOPOS => position_or_hash,
+        GeoCommand::GEOHASH | GeoCommand::GEOPOS => geopos_or_geohash,
         GeoCommand::GEORADIUS
         | GeoCommand::GEORADIUS_RO
         | GeoCommand::GEORADIUSBYMEMBER
@@ -69,7 +69,7 @@ fn geodist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 }
 
 /// Handles `GEOPOS` and `GEOHASH`.
-fn position_or_hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn geopos_or_geohash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let index = space.look_up_collection(args[1], Kind::SortedSet)?;
     reply.array(args.len() - 2);
     for member in &args[2..] {
@@ -125,11 +125,11 @@ fn find_in_area<'a>(
         let (name, score) = (element.name, element.score());
         let distance = area.distance_within(centre, Point::from_score(score));
         found.extend(distance.map(|distance| Match { name, score, distance }));
-        if query.has_any_option && found.len() == count {
+        if query.stops_at_first_matches && found.len() == count {
             break;
         }
     }
-    let wants_nearest = query.results_max.is_some() && !query.has_any_option;
+    let wants_nearest = query.results_max.is_some() && !query.stops_at_first_matches;
     match query.is_ascending.or(wants_nearest.then_some(true)) {
         Some(true) => {
             work::sort_by(&mut found, |one, other| one.distance.total_cmp(&other.distance));
@@ -149,7 +149,7 @@ fn write_match(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Ou
     if details.enabled_count() > 0 {
         reply.array(1 + details.enabled_count());
     }
-    reply.element(found.name)?;
+    reply.checked_bulk(found.name)?;
     if details.with_distance {
         write_distance(found.distance / query.unit, reply);
     }

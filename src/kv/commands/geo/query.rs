@@ -19,7 +19,7 @@ pub(super) struct GeoQuery<'a> {
     pub(super) is_ascending: Option<bool>,
     pub(super) results_max: Option<usize>,
     /// Whether `ANY` was given: the search stops at `results_max` members, even if they are not the nearest.
-    pub(super) has_any_option: bool,
+    pub(super) stops_at_first_matches: bool,
     pub(super) reply_options: ReplyOptions,
     /// The destination key, if the result is stored instead of being returned.
     pub(super) store_key: Option<&'a [u8]>,
@@ -94,7 +94,7 @@ impl<'a> GeoQuery<'a> {
             (b"WITHDIST", _) => self.reply_options.with_distance = true,
             (b"WITHHASH", _) => self.reply_options.with_hash = true,
             (b"WITHCOORD", _) => self.reply_options.coordinates = true,
-            (b"ANY", _) => self.has_any_option = true,
+            (b"ANY", _) => self.stops_at_first_matches = true,
             (b"ASC" | b"DESC", _) => self.is_ascending = Some(option == b"ASC"),
             (b"STOREDIST", _) if command.id == Id::GEOSEARCHSTORE => self.stores_distances = true,
             (b"COUNT", [count, ..]) => {
@@ -103,7 +103,9 @@ impl<'a> GeoQuery<'a> {
                     Some(count.filter(|&it| it > 0).ok_or(static_error("ERR COUNT must be > 0"))?);
                 return Ok(1);
             }
-            _ if is_search(command.id) => return self.read_centre_or_area(&option, values, index),
+            _ if is_geosearch(command.id) => {
+                return self.read_centre_or_area(&option, values, index);
+            }
             (b"STORE" | b"STOREDIST", [target, ..]) if !command.is_read() => {
                 (self.store_key, self.stores_distances) = (Some(*target), option == b"STOREDIST");
                 return Ok(1);
@@ -199,7 +201,7 @@ impl<'a> GeoQuery<'a> {
 
     fn validate(&self, args: Args<'_>) -> Outcome {
         let name = String::from_utf8_lossy(args[0]);
-        let is_search = is_search(args.id());
+        let is_search = is_geosearch(args.id());
         let missing = |what| {
             Err(owned_error(format!("ERR exactly one of {what} can be specified for {name}")))
         };
@@ -212,7 +214,7 @@ impl<'a> GeoQuery<'a> {
             missing("FROMMEMBER or FROMLONLAT")
         } else if is_search && self.area.is_none() {
             missing("BYRADIUS and BYBOX")
-        } else if self.has_any_option && self.results_max.is_none() {
+        } else if self.stops_at_first_matches && self.results_max.is_none() {
             Err(static_error("ERR the ANY argument requires COUNT argument"))
         } else {
             Ok(())
@@ -240,6 +242,6 @@ pub(super) fn read_unit(unit: &[u8]) -> Result<f64, Failure> {
     }
 }
 
-const fn is_search(id: Id) -> bool {
+const fn is_geosearch(id: Id) -> bool {
     matches!(id, Id::GEOSEARCH | Id::GEOSEARCHSTORE)
 }

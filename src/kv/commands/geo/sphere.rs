@@ -142,9 +142,11 @@ impl Area {
     /// Returns up to nine disjoint ranges of scores in which to look for the area's points.
     pub(super) fn covering_ranges(&self, centre: Point) -> Vec<Range<u64>> {
         let ([columns, rows], radius) = match *self {
-            Self::Circle { radius } => (AxisInterval::around(centre, (radius, radius)), radius),
+            Self::Circle { radius } => {
+                (AxisInterval::around_point(centre, (radius, radius)), radius)
+            }
             Self::Box { width, height } => (
-                AxisInterval::around(centre, (width / 2.0, height / 2.0)),
+                AxisInterval::around_point(centre, (width / 2.0, height / 2.0)),
                 libm::hypot(width, height) / 2.0,
             ),
             Self::Polygon(ref vertices) => AxisInterval::from_polygon(centre, vertices),
@@ -183,20 +185,20 @@ impl Axis {
         ((degrees + self.0) / (2.0 * self.0) * f64::from(1 << bits)) as u32
     }
 
-    fn edges(self, cell: u32, bits: u32) -> Range<f64> {
+    fn cell_bounds(self, cell: u32, bits: u32) -> Range<f64> {
         let edge = |cell: f64| cell / f64::from(1 << bits) * (2.0 * self.0) - self.0;
         edge(f64::from(cell))..edge(f64::from(cell) + 1.0)
     }
 
     fn centre(self, cell: u32) -> f64 {
-        let edges = self.edges(cell, BITS_PER_AXIS);
+        let edges = self.cell_bounds(cell, BITS_PER_AXIS);
         edges.start.midpoint(edges.end).min(self.0)
     }
 }
 
 impl AxisInterval {
     /// Returns the longitudes and latitudes within `east_m` and `north_m` metres of `centre`.
-    fn around(centre: Point, (east_m, north_m): (f64, f64)) -> [Self; 2] {
+    fn around_point(centre: Point, (east_m, north_m): (f64, f64)) -> [Self; 2] {
         let extent = |axis, centre: f64, radius: f64| Self {
             axis,
             centre,
@@ -232,7 +234,7 @@ impl AxisInterval {
 
     /// Returns whether the interval lies within the centre's cell and its two neighbours, without wrapping around.
     fn fits_neighbours(&self, bits: u32) -> bool {
-        let Range { start, end } = self.axis.edges(self.neighbour_cell(0, bits), bits);
+        let Range { start, end } = self.axis.cell_bounds(self.neighbour_cell(0, bits), bits);
         start - (end - start) <= self.low && self.high <= end + (end - start)
     }
 
@@ -243,12 +245,12 @@ impl AxisInterval {
     }
 
     fn exceeds_neighbours(&self, bits: u32) -> bool {
-        let edges = |step| self.axis.edges(self.neighbour_cell(step, bits), bits);
+        let edges = |step| self.axis.cell_bounds(self.neighbour_cell(step, bits), bits);
         edges(1).end < self.high || edges(-1).start > self.low
     }
 
     fn reaches_neighbour(&self, step: i32, bits: u32) -> bool {
-        let own = self.axis.edges(self.neighbour_cell(0, bits), bits);
+        let own = self.axis.cell_bounds(self.neighbour_cell(0, bits), bits);
         match step {
             1 => own.end <= self.high,
             -1 => own.start >= self.low,

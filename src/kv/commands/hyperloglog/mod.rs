@@ -8,7 +8,7 @@ use sunstar_commands::HyperLogLogCommand;
 use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 
-use self::sketch::{REGISTER_COUNT, Sketch, describe_runs};
+use self::sketch::{REGISTER_COUNT, Sketch, describe_sparse};
 use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -66,7 +66,7 @@ fn pfdebug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
     match &action[..] {
         b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
-        b"DECODE" if was_sparse => reply.bulk(describe_runs(&value.bytes()).as_bytes()),
+        b"DECODE" if was_sparse => reply.bulk(describe_sparse(&value.bytes()).as_bytes()),
         b"DECODE" => return Err(static_error("ERR HLL encoding is not sparse")),
         b"TODENSE" => reply.integer(was_sparse.into()),
         b"GETREG" => {

@@ -14,7 +14,7 @@ use crate::calls::failure::{Failure, static_error};
 
 const INDEX_BITS: u32 = 14;
 pub(super) const REGISTER_COUNT: u16 = 1 << INDEX_BITS;
-/// The bits of a hash that remain for counting zeros.
+/// The bits of an element's hash that are left after the register index, in which the run of zeros is counted.
 const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 
 const HEADER_BYTES: usize = 16;
@@ -47,7 +47,7 @@ impl<'a> Sketch<'a> {
                 Ok(Self::Dense(Cow::Borrowed(body)))
             }
             Some(([b'H', b'Y', b'L', b'L', 1, ..], body)) => {
-                decode_runs(body).map(Self::Sparse).ok_or(CORRUPT_ERROR)
+                decode_sparse(body).map(Self::Sparse).ok_or(CORRUPT_ERROR)
             }
             _ => Err(BAD_HEADER_ERROR),
         }
@@ -57,7 +57,7 @@ impl<'a> Sketch<'a> {
     pub(super) fn encode(mut self) -> Vec<u8> {
         let mut bytes = [*b"HYLL\0\0\0\0", STALE_COUNT_BIT.to_le_bytes()].concat();
         if let Self::Sparse(registers) = &self {
-            encode_runs(registers, &mut bytes);
+            encode_sparse(registers, &mut bytes);
             if bytes.len() <= SPARSE_BYTES_MAX {
                 bytes[4] = 1;
                 return bytes;
@@ -145,9 +145,9 @@ impl<'a> Sketch<'a> {
 }
 
 /// Returns the runs of a valid sparse string, as `PFDEBUG DECODE` shows them.
-pub(super) fn describe_runs(bytes: &[u8]) -> String {
+pub(super) fn describe_sparse(bytes: &[u8]) -> String {
     let mut body = &bytes[HEADER_BYTES..];
-    let runs = std::iter::from_fn(|| take_run(&mut body)).map(|run| match run {
+    let runs = std::iter::from_fn(|| decode_sparse_run(&mut body)).map(|run| match run {
         (0, length @ ..=64) => format!("z:{length}"),
         (0, length) => format!("Z:{length}"),
         (value, length) => format!("v:{value},{length}"),
@@ -156,7 +156,7 @@ pub(super) fn describe_runs(bytes: &[u8]) -> String {
 }
 
 /// Decodes the next run of a sparse string, and returns its value and length.
-fn take_run(body: &mut &[u8]) -> Option<(u8, u16)> {
+fn decode_sparse_run(body: &mut &[u8]) -> Option<(u8, u16)> {
     let first = *body.split_off_first()?;
     Some(match first >> 6 {
         0 => (0, u16::from(first) + 1),
@@ -165,10 +165,10 @@ fn take_run(body: &mut &[u8]) -> Option<(u8, u16)> {
     })
 }
 
-fn decode_runs(mut body: &[u8]) -> Option<Vec<(u16, u8)>> {
+fn decode_sparse(mut body: &[u8]) -> Option<Vec<(u16, u8)>> {
     let (mut registers, mut next) = (Vec::with_capacity(body.len().min(SPARSE_BYTES_MAX)), 0);
     while next < REGISTER_COUNT {
-        let (value, length) = take_run(&mut body)?;
+        let (value, length) = decode_sparse_run(&mut body)?;
         if value > 0 {
             registers.extend((next..next + length).map(|index| (index, value)));
         }
@@ -177,7 +177,7 @@ fn decode_runs(mut body: &[u8]) -> Option<Vec<(u16, u8)>> {
     (next == REGISTER_COUNT && body.is_empty()).then_some(registers)
 }
 
-fn encode_runs(registers: &[(u16, u8)], out: &mut Vec<u8>) {
+fn encode_sparse(registers: &[(u16, u8)], out: &mut Vec<u8>) {
     let zeros = |count: u16, out: &mut Vec<u8>| match count.checked_sub(1).map(u16::to_be_bytes) {
         None => {}
         Some([0, low @ ..64]) => out.push(low),
@@ -211,7 +211,7 @@ fn set_register(packed: &mut [u8], index: u16, value: u8) {
     packed[at..at + 3].copy_from_slice(&word.to_le_bytes()[..3]);
 }
 
-/// Returns the correction for the share of registers that are zero.
+/// Returns the cardinality estimator's correction term σ, given the fraction of registers that are zero.
 fn sigma(share: f64) -> f64 {
     if share >= 1.0 {
         return f64::INFINITY;
@@ -223,7 +223,7 @@ fn sigma(share: f64) -> f64 {
     })
 }
 
-/// Returns the correction for the share of registers that are not saturated.
+/// Returns the cardinality estimator's correction term τ, given the fraction of registers below the maximum.
 fn tau(share: f64) -> f64 {
     let (mut root, mut weight) = (share, 1.0);
     sum_series(1.0 - share, || {

@@ -3,12 +3,12 @@
 use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::slots::Usage;
+use sunstar_store::slots::AccessStat;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
 use super::expiry::ExpiryFormat;
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, over_limit, static_error};
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, limit_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::to_usize;
 use crate::calls::reply::Reply;
@@ -39,9 +39,9 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     // At most two of the three copies (elements, payload and reply) are in memory at a time.
     space.check_working_memory(2 * plain_size + pending * PENDING_ENTRY_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
-    copy.shift_deadlines(space.wall_offset());
+    copy.shift_expiries(space.wall_offset_ms());
     let payload = payload::dump_collection(&copy);
-    reply.element(&payload)
+    reply.checked_bulk(&payload)
 }
 
 fn count_pending(stream: &Collection<'_>) -> usize {
@@ -109,7 +109,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
             Ok(DecodedValue::String(value))
         }
         Ok(Value::Collection(mut collection)) => {
-            collection.shift_deadlines(-space.wall_offset());
+            collection.shift_expiries(-space.wall_offset_ms());
             work::check_limits(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
@@ -127,7 +127,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
         }
         Ok(Value::TooLarge) => Err(Failure::TooLarge),
         Ok(Value::Unsupported(kind)) => {
-            Err(over_limit(format!("ERR the type {kind} is not supported")))
+            Err(limit_error(format!("ERR the type {kind} is not supported")))
         }
         Err(Error::Checksum | Error::UnknownVersion(_)) => {
             Err(static_error("ERR DUMP payload version or checksum are wrong"))
@@ -139,7 +139,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Fa
 struct RestoreOptions {
     replaces_existing: bool,
     ttl_format: ExpiryFormat,
-    access_stats: Option<Usage>,
+    access_stats: Option<AccessStat>,
 }
 
 impl RestoreOptions {
@@ -152,16 +152,16 @@ impl RestoreOptions {
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces_existing = true,
                 b"ABSTTL" => options.ttl_format = ExpiryFormat::AtMillis,
-                b"IDLETIME" if !matches!(options.access_stats, Some(Usage::Frequency(_))) => {
+                b"IDLETIME" if !matches!(options.access_stats, Some(AccessStat::Frequency(_))) => {
                     let invalid = |_| static_error("ERR Invalid IDLETIME value, must be >= 0");
                     let seconds = u64::try_from(number()?).map_err(invalid)?;
-                    options.access_stats = Some(Usage::Idle(seconds.saturating_mul(1_000)));
+                    options.access_stats = Some(AccessStat::Idle(seconds.saturating_mul(1_000)));
                 }
-                b"FREQ" if !matches!(options.access_stats, Some(Usage::Idle(_))) => {
+                b"FREQ" if !matches!(options.access_stats, Some(AccessStat::Idle(_))) => {
                     let invalid =
                         |_| static_error("ERR Invalid FREQ value, must be >= 0 and <= 255");
                     options.access_stats =
-                        Some(Usage::Frequency(number()?.try_into().map_err(invalid)?));
+                        Some(AccessStat::Frequency(number()?.try_into().map_err(invalid)?));
                 }
                 _ => return Err(SYNTAX),
             }

@@ -6,7 +6,7 @@ pub(super) mod sort;
 
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
-use sunstar_store::slots::Usage;
+use sunstar_store::slots::AccessStat;
 use sunstar_store::string::StrRef;
 use sunstar_store::table::{Entry, entry_cost, v3_memory_cost};
 
@@ -173,9 +173,11 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     match (&sub[..], space.access_stats(key)) {
         (b"ENCODING", _) => reply.bulk(encoding(entry)),
         (b"REFCOUNT", _) => reply.integer(1),
-        (b"FREQ", Some(Usage::Frequency(count))) => reply.integer(count.into()),
-        (b"IDLETIME", Some(Usage::Idle(millis))) => reply.integer((millis / 1_000).cast_signed()),
-        (b"IDLETIME", Some(Usage::Frequency(_))) => {
+        (b"FREQ", Some(AccessStat::Frequency(count))) => reply.integer(count.into()),
+        (b"IDLETIME", Some(AccessStat::Idle(millis))) => {
+            reply.integer((millis / 1_000).cast_signed());
+        }
+        (b"IDLETIME", Some(AccessStat::Frequency(_))) => {
             return Err(static_error(
                 "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
                  switching between policies at runtime LRU and LFU data will take some time to adjust.",

@@ -16,9 +16,9 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
 
 /// The memory for one element that is being sorted, beside its weight.
-const ROW_BYTES: usize = 96;
+const ELEMENT_OVERHEAD_BYTES: usize = 96;
 
-/// The bytes of sort keys per metered instruction on each level of the sort. Most comparisons end early.
+/// `SORT` charges one instruction per this many bytes of sort keys on each pass. Most comparisons end early.
 const BYTES_PER_INSTRUCTION: u64 = 96;
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let mut list = Collection::new(Kind::List);
     for (pattern, element) in wanted {
         list.insert(list.len(), &look_up_pattern(space, pattern, element).unwrap_or_default());
-        work::check_bytes(list.size())?;
+        work::check_byte_limit(list.size())?;
         space.check_result_limits(&list)?;
     }
     space.store_collection(destination, list);
@@ -64,10 +64,11 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// Returns whether a `SORT` reads keys that it does not name.
 pub(crate) fn has_patterns(args: Args<'_>) -> bool {
-    args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
+    args.command.keys.iter().any(|keys| keys.sort_pattern(args.all).is_some())
 }
 
-/// Returns whether a script's `SORT … BY` may have to sort a set. Another group would not know that a script called it.
+/// Returns whether this is a script's `SORT … BY`, which may have to sort a set for a deterministic order. Another
+/// group could not run it alike, as it would not know that a script called it.
 pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     space.is_in_script
         && space.rules().orders_distant_sets()
@@ -88,8 +89,8 @@ pub(crate) fn keys_of_patterns(
         .flat_map(|text| patterns.iter().filter_map(move |it| expand_pattern(space, it, text)));
     let (mut keys, mut bytes) = (BTreeSet::new(), 0);
     for (key, _) in named {
-        sunstar_meter::charge_newer_cost(key.len() as u64 / 2);
-        bytes += ROW_BYTES + key.len();
+        sunstar_meter::charge_if_version_counts(key.len() as u64 / 2);
+        bytes += ELEMENT_OVERHEAD_BYTES + key.len();
         // Count the keys' memory twice, because the caller makes a copy of them.
         space.check_working_memory(2 * bytes)?;
         keys.extend(space.check_key_length(&key).is_ok().then_some(key));
@@ -98,14 +99,14 @@ pub(crate) fn keys_of_patterns(
 }
 
 /// A `SORT` with a small `LIMIT`, split into two commands: one selects the elements, the other applies `GET` and `STORE`.
-pub(crate) struct SplitSort {
+pub(crate) struct TwoStepSort {
     /// The `SORT_RO` command that returns the elements within the `LIMIT`.
     pub(crate) select_command: Vec<Vec<u8>>,
     /// The command that applies `GET` and `STORE`, run on a list of the selected elements instead of the source.
     pub(crate) finish_command: Vec<Vec<u8>>,
 }
 
-impl SplitSort {
+impl TwoStepSort {
     /// Splits a `SORT`. `None` if it sorts by other keys, or may choose more than `count_max` elements.
     pub(crate) fn split(
         space: &Keyspace<'_>,
@@ -189,18 +190,18 @@ impl<'a> SortOptions<'a> {
         let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
         let (len, window) = (source.len(), self.limit_range(source.len()));
         if self.is_unsorted {
-            work::check_elements(source, window.len())?;
+            work::check_element_limits(source, window.len())?;
             let reverse = self.descending && source.kind() != Kind::Set;
             let ranks = if reverse { len - window.end..len - window.start } else { window };
             return Ok(source.range_directed(ranks, reverse).map(text).collect());
         }
-        work::check_elements(source, len)?;
-        space.check_working_memory(len * ROW_BYTES)?;
+        work::check_element_limits(source, len)?;
+        space.check_working_memory(len * ELEMENT_OVERHEAD_BYTES)?;
         let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
         for element in source.iter().map(text) {
             let weight = look_up_pattern(space, self.by_pattern.unwrap_or(b"#"), element);
             bytes += weight.as_ref().map_or(0, Vec::len);
-            work::check_bytes(bytes)?;
+            work::check_byte_limit(bytes)?;
             space.check_memory(bytes)?;
             // Numeric ties are broken by comparing the elements; `ALPHA` ties keep their original order.
             let key = if self.alphabetic {
@@ -211,7 +212,7 @@ impl<'a> SortOptions<'a> {
             rows.push((key, element));
         }
         let compared = if self.alphabetic { bytes } else { source.size() } as u64;
-        sunstar_meter::charge_newer_cost(
+        sunstar_meter::charge_if_version_counts(
             compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION,
         );
         work::sort_by(&mut rows, |(one, _), (other, _)| {
@@ -246,7 +247,7 @@ fn check_pattern<'a>(
         space.check_lock(KeyLock::of_slot(space.slot, LockMode::Shared))?;
     }
     if (is_confined || space.check_all_slots_readable().is_ok())
-        && pattern.len() <= space.tables().context().key_max()
+        && pattern.len() <= space.tables().context().key_len_max()
     {
         return Ok(pattern);
     }
@@ -268,7 +269,7 @@ fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Opti
         }
         (key, None) => space.look_up_value(&key).ok()?.map(StrRef::to_vec),
     }?;
-    sunstar_meter::charge_newer_cost(value.len() as u64 / 16);
+    sunstar_meter::charge_if_version_counts(value.len() as u64 / 16);
     Some(value)
 }
 
@@ -279,7 +280,7 @@ fn expand_pattern<'a>(
     element: &[u8],
 ) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
     let (prefix, rest) = split_once(pattern, b"*")
-        .filter(|_| element.len() <= space.tables().context().key_max())?;
+        .filter(|_| element.len() <= space.tables().context().key_len_max())?;
     let with_field = split_once(rest, b"->").filter(|(_, field)| !field.is_empty());
     let (suffix, field) = with_field.map_or((rest, None), |(suffix, field)| (suffix, Some(field)));
     Some(([prefix, element, suffix].concat(), field))

@@ -11,7 +11,8 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Runs the legacy flush, which is limited by the total entry count and leaves the remaining entries in a different order.
+/// Runs `FLUSHDB` or `FLUSHALL` as older cluster versions do: limited by the total number of table entries, and leaving
+/// the remaining entries in a different order.
 pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     debug_assert!(!space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit));
     check_entry_limit(entries_in_range(space))?;

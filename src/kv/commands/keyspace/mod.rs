@@ -27,7 +27,7 @@ use crate::planted::{PlantedBug, is_planted};
 /// The limit on keys that a flush in a transaction removes one by one. Beyond it, or without memory for the journal,
 /// the flush runs as a cross-group transaction, whose last request needs no journal. Scripts are exempt: they would
 /// rerun for each step.
-const JOURNALED_KEYS_MAX: u64 = 250_000;
+const UNDOABLE_FLUSH_KEYS_MAX: u64 = 250_000;
 
 /// Returns whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
 pub(super) fn is_flush(call: Call<'_>) -> bool {
@@ -43,7 +43,8 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     let mode = LockMode::new(args.command.is_read());
     match &space.slot_range {
-        // Only the primary slot's range needs a lock check: the other ranges have waited for their locks to end.
+        // Only the slot range of the transaction's primary slot needs a lock check. Its other ranges have already
+        // waited until their locks were released.
         Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
         None if space.tables().owns_all_slots()
             && !is_planted(PlantedBug::KeyspaceIgnoresHolds) =>
@@ -107,9 +108,10 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     scan_page::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
 
-/// Handles `SCAN` in whole slots, with the next slot as the cursor. Used in slot ranges and before cluster version 5.
+/// Handles `SCAN` by returning whole slots, with the next slot as the cursor. Used by transactions that lock slot
+/// ranges, and before cluster version 5.
 fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (slots, entries) = next_slots(space, args)?;
+    let (slots, entries) = next_scan_slots(space, args)?;
     check_entry_limit(entries)?;
     reply.array(2);
     reply.bulk(
@@ -119,7 +121,7 @@ fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Ou
 }
 
 /// Returns the slots that the next step of a slot-by-slot `SCAN` covers, and their total entry count.
-pub(super) fn next_slots(
+pub(super) fn next_scan_slots(
     space: &Keyspace<'_>,
     args: Args<'_>,
 ) -> Result<(Vec<Slot>, u64), Failure> {
@@ -161,7 +163,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
             continue;
         }
         journaled += keys;
-        if journaled > JOURNALED_KEYS_MAX && may_go_across {
+        if journaled > UNDOABLE_FLUSH_KEYS_MAX && may_go_across {
             return Err(Failure::Locked);
         }
         for database in databases.clone() {

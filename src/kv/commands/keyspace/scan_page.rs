@@ -81,5 +81,5 @@ pub(crate) fn write_reply<'a>(
     reply.array(2);
     reply.bulk(Decimal::new(next.cast_signed()).as_slice());
     reply.array(keys.len());
-    keys.try_for_each(|key| reply.element(key))
+    keys.try_for_each(|key| reply.checked_bulk(key))
 }

@@ -51,5 +51,5 @@ pub(super) fn write_keys(
         slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
     work::check_limits(0)?;
     reply.array(found.len());
-    found.iter().try_for_each(|entry| reply.element(entry.key()))
+    found.iter().try_for_each(|entry| reply.checked_bulk(entry.key()))
 }

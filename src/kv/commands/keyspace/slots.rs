@@ -154,7 +154,7 @@ pub(crate) fn served_slots_from(tables: &SlotTables, first: Slot) -> impl Iterat
     })
 }
 
-/// The total key size at which a scan stops. The last bucket's keys may exceed it.
+/// The total size of the found keys at which a `SCAN` step stops. The last hash bucket's keys may exceed it.
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 4;
 
 /// Handles `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.

@@ -39,24 +39,24 @@ enum KeyChange<'a> {
 
 /// Executes `operation`, which must not be a Redis call. Any status but `Ok` means that nothing was changed.
 pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Outcome {
-    execute_at(tables, operation, operation.locate_key())
+    execute_at_location(tables, operation, operation.locate_key())
 }
 
 /// Like [`execute`], with the location of the key already computed.
 #[inline]
-pub(crate) fn execute_at(
+pub(crate) fn execute_at_location(
     tables: &mut SlotTables,
     operation: &Operation<'_>,
     at: Location,
 ) -> Outcome {
     let passes_lock = is_planted(PlantedBug::HeldSlotWritten) && tables.owns(at.slot);
-    let is_served =
-        tables.serves(at.slot) && is_unlocked(tables, at, operation.key(), LockMode::Exclusive);
+    let is_served = tables.serves_slot(at.slot)
+        && is_unlocked(tables, at, operation.key(), LockMode::Exclusive);
     if !is_served && !passes_lock {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) =
-        (tables.event_recorder().records_key_events(), tables.context().value_max());
+        (tables.event_recorder().records_key_events(), tables.context().value_len_max());
     if tables.tracks_usage() {
         tables.touch(at, Name::of_key(operation.key()));
     }
@@ -162,10 +162,10 @@ mod tests {
     use super::*;
 
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
-        run_with_rules(Rules::NEWEST, operations)
+        run_operations(Rules::NEWEST, operations)
     }
 
-    fn run_with_rules(
+    fn run_operations(
         rules: Rules,
         operations: &[Operation<'_>],
     ) -> (Vec<Outcome>, Option<Vec<u8>>) {
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
-        let (outcomes, stored) = run_with_rules(
+        let (outcomes, stored) = run_operations(
             ClusterVersion::THIRD.rules(),
             &[
                 Operation::Put { key, value: &value },

@@ -36,17 +36,13 @@ struct FastPathWrite<'a> {
 ///
 /// The caller must ensure free memory for twice the call's size, and a work budget of [`FAST_PATH_WORK_MAX`].
 #[inline]
-pub(crate) fn maybe_execute(
-    tables: &mut SlotTables,
-    slot: Slot,
-    call: &[u8],
-) -> Option<ReplyBytes> {
+pub(crate) fn try_execute(tables: &mut SlotTables, slot: Slot, call: &[u8]) -> Option<ReplyBytes> {
     let (nonce, call) =
         split_locked_call(call).map_or((None, call), |(nonce, rest)| (Some(nonce), rest));
     // The first two letters of the name rule out most other calls.
     let may_match =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
-    let is_plain = || tables.serves(slot) && !tables.event_recorder().records_key_events();
+    let is_plain = || tables.serves_slot(slot) && !tables.event_recorder().records_key_events();
     if may_match && is_plain() { execute(tables, slot, nonce, call) } else { None }
 }
 
@@ -74,7 +70,7 @@ fn execute(
     let args = arguments.parse(call)?;
     let FastPathWrite { key, value, ttl_ms, only_if_absent } = FastPathWrite::parse(args)?;
     let (at, name) = (Location::of_key(key), Name::of_key(key));
-    if at.slot != slot || key.len() > tables.context().key_max() {
+    if at.slot != slot || key.len() > tables.context().key_len_max() {
         return None;
     }
     if (nonce.is_some() || tables.has_locks()) && !may_write(tables, at, nonce) {
@@ -90,7 +86,7 @@ fn execute(
         return None;
     }
     let exists = current.is_some();
-    work::start_meter(FAST_PATH_WORK_MAX, work::policy_for(tables.context().rules));
+    work::start_meter(FAST_PATH_WORK_MAX, work::meter_policy(tables.context().rules));
     work::charge_command(args);
     tables.touch(at, name);
     let reply: &[u8] = match value {

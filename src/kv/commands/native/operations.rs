@@ -7,7 +7,7 @@ use sunstar_store::indexes::LockMode;
 
 use super::execute::execute;
 use crate::api::command::Operation;
-use crate::calls::failure::{MALFORMED, over_limit};
+use crate::calls::failure::{MALFORMED, limit_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, atomicity};
@@ -20,14 +20,14 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
     for (position, fields) in operations_of(args).ok_or(MALFORMED)?.into_iter().enumerate() {
         // A limit error is used because it rolls back the preceding operations.
         let operation =
-            decode_operation(fields).ok_or_else(|| over_limit(MALFORMED.message().to_owned()))?;
-        space.check_key(fields.key).map_err(|failure| over_limit(failure.message().to_owned()))?;
+            decode_operation(fields).ok_or_else(|| limit_error(MALFORMED.message().to_owned()))?;
+        space.check_key(fields.key).map_err(|failure| limit_error(failure.message().to_owned()))?;
         space.check_key_lock(fields.key, LockMode::Exclusive)?;
         space.adds_data |= operation.size() > fields.key.len();
         meter::charge_bytes(OPERATION_BASE_COST, fields.key.len() + fields.expected.len());
         let (status, number) = execute(space.tables_mut(), &operation);
         if !status.is_success() {
-            return Err(over_limit(batch_aborted(position, status.code())));
+            return Err(limit_error(batch_aborted(position, status.code())));
         }
         reply.push_raw(&[status.code()]);
         reply.push_raw(&number.to_le_bytes());

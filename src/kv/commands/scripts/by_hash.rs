@@ -8,7 +8,7 @@ use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::state::sources::script_sha1;
 
-/// The error for a missing source in a staged call, which [`has_missing_source`] could not check first.
+/// The error for an unknown script in a call uploaded in chunks, which [`has_missing_source`] cannot check first.
 const SOURCE_MISSING: Failure =
     static_error("NOSCRIPT the group does not have the source: send it with the call");
 
@@ -22,7 +22,7 @@ pub(crate) fn has_missing_source(space: &Keyspace<'_>, call: &[u8]) -> bool {
     })
 }
 
-/// Gives `space` the script sources that `list` names, and stores the new ones.
+/// Makes the script sources listed in `list` available to the running call, and caches the new ones.
 pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
     let mut new = Vec::new();
     for (name, included) in sources::read(list) {

@@ -1,7 +1,7 @@
-//! `redis.call`: which commands a script may run, and what each adds to its count of instructions.
+//! Implements `redis.call`: which commands a script may run, and what each adds to its instruction count.
 //!
-//! From cluster version 4 on, commands charge the call's meter directly and add nothing. Older versions add an estimate
-//! (`legacy`).
+//! From cluster version 4 on, commands count their own instructions, so nothing is added here. Older versions add an
+//! estimate (`legacy`).
 
 use std::mem;
 
@@ -36,7 +36,7 @@ pub(super) struct ScriptHost<'h, 'k> {
     /// The permissions of the script's user, or `None` if everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
     /// The encoded size of `grants`, which is charged as work for each key that is checked.
-    pub(super) grants_bytes: usize,
+    pub(super) permissions_bytes: usize,
     pub(super) may_write: bool,
     /// The ID of the script's client, and whether `MONITOR` wants the script's commands.
     pub(super) client_id: &'h [u8],
@@ -55,9 +55,9 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
         let (bytes_before, is_undoable) =
-            (self.space.tables().v3_memory_bytes(), self.space.is_undoable());
+            (self.space.tables().v3_memory_bytes(), self.space.rolls_back_on_limit());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
-        if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit) {
+        if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit_error) {
             outcome = atomicity::check_call_limits(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
@@ -66,7 +66,7 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
             let is_non_local = matches!(failure, Failure::SlotNotServed);
             let failure =
                 if is_non_local && self.space.may_cross_groups { Failure::Locked } else { failure };
-            if is_undoable && failure.is_limit() {
+            if is_undoable && failure.is_limit_error() {
                 self.limit_error = Some(failure);
                 return u64::MAX;
             }
@@ -77,7 +77,7 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
         }
         *out = reply.into_bytes();
         if let Some(credit) = &mut self.script_credit {
-            credit.credit_command(self.space, out.len());
+            credit.raise_limits_after_command(self.space, out.len());
         }
         let grown =
             u64::try_from(self.space.tables().v3_memory_bytes() - bytes_before).unwrap_or(0);
@@ -101,11 +101,11 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     }
 
     fn logs(&self) -> bool {
-        self.space.remote_calls.as_ref().is_none_or(|remote| !remote.has_guessed())
+        self.space.remote_calls.as_ref().is_none_or(|remote| !remote.has_guessed_reply())
     }
 
     fn take_credit(&mut self) -> Option<LimitIncrease> {
-        self.script_credit.as_mut()?.take_pending()
+        self.script_credit.as_mut()?.take_limit_increase()
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
@@ -138,12 +138,12 @@ impl ScriptHost<'_, '_> {
         }
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
         if self.space.rules().has_long_values() {
-            args.iter().try_for_each(|argument| self.space.check_length(argument.len()))?;
+            args.iter().try_for_each(|argument| self.space.check_value_length(argument.len()))?;
             if bytes > LONG_CALL_MAX {
                 return Err(Failure::TooLarge);
             }
         } else {
-            legacy::check_sizes(args, bytes)?;
+            legacy::check_argument_sizes(args, bytes)?;
         }
         if !self.space.rules().meters_calls() {
             *work += bytes as u64 / BYTES_PER_INSTRUCTION + legacy::estimate_work(self.space, args);
@@ -199,9 +199,9 @@ impl ScriptHost<'_, '_> {
             need => need,
         };
         let needs: Vec<_> = args.command.permissions(args.all).map(amend).collect();
-        sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));
+        sunstar_meter::charge_bytes(0, self.permissions_bytes * (1 + needs.len()));
         let result = grants.check(&name, &needs);
-        sunstar_meter::charge_newer_cost(grants.take_steps() / 2);
+        sunstar_meter::charge_if_version_counts(grants.take_steps() / 2);
         result.map_err(|denial| {
             let (reason, object) = match denial {
                 Denial::Unmet(_, Need::AllKeys(pattern)) if follows_redis_7_4 => {

@@ -8,7 +8,7 @@ use sunstar_commands::{Flags, Id};
 use crate::calls::failure::{Failure, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome};
-use crate::commands::keyspace::next_slots;
+use crate::commands::keyspace::next_scan_slots;
 
 /// The estimated cost of a simple command, in Lua instructions.
 pub(super) const COMMAND_COST: u64 = 100;
@@ -84,7 +84,7 @@ pub(super) fn estimate_work(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
 fn keyspace_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     let (slots, entries) = match args.id() {
         Id::SCAN => {
-            next_slots(space, args).map_or((0, 0), |(slots, entries)| (slots.len(), entries))
+            next_scan_slots(space, args).map_or((0, 0), |(slots, entries)| (slots.len(), entries))
         }
         Id::DBSIZE => (SLOT_COUNT.into(), 0),
         _ => (SLOT_COUNT.into(), space.tables().entry_count()),
@@ -94,7 +94,7 @@ fn keyspace_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
 }
 
 /// Checks the limits before cluster version 4 for a command whose arguments have this many `bytes`.
-pub(super) fn check_sizes(args: Args<'_>, bytes: usize) -> Outcome {
+pub(super) fn check_argument_sizes(args: Args<'_>, bytes: usize) -> Outcome {
     if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
         return Err(Failure::TooLarge);
     }

@@ -18,7 +18,7 @@ use sunstar_store::encoding::content_hash;
 
 use self::credit::ScriptCredit;
 use self::host::ScriptHost;
-use crate::calls::failure::{Failure, SYNTAX, over_limit, static_limit};
+use crate::calls::failure::{Failure, SYNTAX, limit_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
@@ -60,7 +60,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         space.random_below(usize::MAX)
     };
     meter::charge(SCRIPT_BASE_COST + 30 * rest.len() as u64);
-    let (is_undoable, added_data) = (space.is_undoable(), space.adds_data);
+    let (is_undoable, added_data) = (space.rolls_back_on_limit(), space.adds_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
     let invocation = Invocation {
         source,
@@ -74,7 +74,8 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     };
     // As in Redis Cluster, a script may use undeclared keys if this group serves them.
     space.scope.is_across = true;
-    let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
+    let (permissions_bytes, grants) =
+        (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_in_script = true;
     let script_credit = space.rules().credits_scripts().then(|| ScriptCredit::new(space));
     let has_words = space.rules().observes_scripts();
@@ -86,7 +87,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         space,
         reply,
         grants,
-        grants_bytes,
+        permissions_bytes,
         may_write,
         client_id,
         is_monitored,
@@ -101,12 +102,13 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         Err(OverLimit::Reply(_)) => matches!(reply.too_long_error(), Failure::NoMemory(_)),
         _ => false,
     };
-    let command_limit = host.limit_error.filter(|_| !meter::is_exhausted());
+    let command_limit = host.limit_error.filter(|_| !meter::is_over_limit());
     let command_limit =
-        command_limit.or_else(|| is_oom.then(|| space.budget.exhausted_error().into()));
-    // A per-group step has lower limits than a call, so a script that exceeds them is retried at the gateway.
-    let must_abort = result.is_err() && space.key_usage.group_step.is_some();
-    let command_limit = command_limit.or_else(|| must_abort.then(|| space.abort_step()));
+        command_limit.or_else(|| is_oom.then(|| space.budget.out_of_memory_error().into()));
+    // A script that runs while its group prepares a transaction has lower limits. If it exceeds them, the gateway runs
+    // it instead.
+    let must_abort = result.is_err() && space.key_usage.group_txn_step.is_some();
+    let command_limit = command_limit.or_else(|| must_abort.then(|| space.abort_group_txn_step()));
     space.is_in_script = false;
     if words().any(|word| word == ALLOW_OOM) {
         space.adds_data = added_data;
@@ -129,7 +131,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     match result {
         Ok(result) => reply.push_raw(&result),
         Err(exceeded) if is_undoable => {
-            let failure = command_limit.unwrap_or_else(|| over_limit(exceeded.into_text()));
+            let failure = command_limit.unwrap_or_else(|| limit_error(exceeded.into_text()));
             return Err(
                 failure.with_message(|text| format!("{text}. The script has changed nothing"))
             );
@@ -139,8 +141,8 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     reply.check_size()
 }
 
-/// Replies with the milliseconds since this replica last stopped a script at its limit, or null (`STOPPED`). Like any
-/// read, it waits for a running script to end.
+/// Replies with the milliseconds since this replica last aborted a script for exceeding a limit, or null. Like any
+/// read, this waits for a running script to end.
 pub(super) fn ms_since_stop(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     match space.state().script_activity.borrow().last_script_stop {
         ScriptStopTime::At(millis) if !space.is_in_log_entry() => {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_store::collection::{Collection, Format, Kind};
+use sunstar_store::collection::{Collection, Kind, ValueFormat};
 use sunstar_store::encoding::content_hash;
 use sunstar_store::table::records::LIBRARIES_RECORD;
 
@@ -21,18 +21,18 @@ const EVAL_SCRIPTS_RECORD: &[u8] = b"$evaluated";
 
 /// The most scripts that are cached for `EVAL`, as in Redis 7.4. Programs that put their data into the source must not fill the memory.
 const EVAL_SCRIPTS_MAX: usize = 500;
-const EVAL_BYTES_MAX: usize = 16 << 20;
+const EVAL_CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// A function library: its name, its source, then the names of its functions.
 type Library<'a> = Vec<&'a [u8]>;
 
-pub(crate) fn is_registry_record(name: &[u8], form: Format) -> bool {
+pub(crate) fn is_registry_record(name: &[u8], form: ValueFormat) -> bool {
     match form {
-        Format::String => name == LIBRARIES_RECORD,
-        Format::Packed(kind) | Format::FirstPart(kind) | Format::NextPart(kind) => {
+        ValueFormat::String => name == LIBRARIES_RECORD,
+        ValueFormat::Packed(kind) | ValueFormat::FirstPart(kind) | ValueFormat::NextPart(kind) => {
             kind == Kind::Hash && matches!(name, LOADED_SCRIPTS_RECORD | EVAL_SCRIPTS_RECORD)
         }
-        Format::FirstStringPart | Format::NextStringPart => false,
+        ValueFormat::FirstStringPart | ValueFormat::NextStringPart => false,
     }
 }
 
@@ -102,7 +102,8 @@ fn store_script(
         return Err(Failure::TooLarge);
     }
     let (sha, chance) = (sunstar_lua::sha1_hex(source), space.random_below(usize::MAX));
-    let is_full = |it: &Collection<'_>| it.len() >= EVAL_SCRIPTS_MAX || it.size() > EVAL_BYTES_MAX;
+    let is_full =
+        |it: &Collection<'_>| it.len() >= EVAL_SCRIPTS_MAX || it.size() > EVAL_CACHE_BYTES_MAX;
     space.record_cursor(record).edit(Kind::Hash, |scripts| {
         if scripts.contains(sha.as_bytes()) {
             return;

@@ -13,7 +13,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
 pub(super) fn xack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let count = space.modify(args[1], Stream, |stream| {
+    let count = space.modify_collection(args[1], Stream, |stream| {
         let Some(group) = stream.group(args[2]) else { return Ok::<_, Failure>(0) };
         let mut ids = ids::parse_all(&args[3..])?;
         work::sort_by(&mut ids, Ord::cmp);
@@ -28,7 +28,7 @@ pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let mut group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
     let release = NackOptions::parse(&args.all[3..])?;
     let (ids, mut released) = (ids::parse_all(release.ids)?, 0);
-    space.modify(args[1], Stream, |stream| {
+    space.modify_collection(args[1], Stream, |stream| {
         group.update(stream, &ids, &mut |stream, id, old| {
             if old.is_none() && !(release.is_forced && stream.has_entry(id)) {
                 return PendingUpdate::Keep;

@@ -21,10 +21,10 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if id == NewId::Exactly(StreamId::ZERO) {
         return Err(static_error("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    space.check_length(EntryFields::unpacked_size_of(fields.iter().copied()))?;
+    space.check_value_length(EntryFields::unpacked_size_of(fields.iter().copied()))?;
     let (unix_ms, rules) = (space.unix_ms(), space.rules());
     let trims_like_redis = rules.trims_like_redis();
-    let added = space.modify(args[1], Stream, |stream| {
+    let added = space.modify_collection(args[1], Stream, |stream| {
         if stream.is_empty() && options.no_mkstream {
             return Ok::<_, Failure>(None);
         }
@@ -67,7 +67,7 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
     }
     let counts = space.rules().counts_removed_entries();
-    space.modify(args[1], Stream, |stream| {
+    space.modify_collection(args[1], Stream, |stream| {
         let header = stream.header();
         if stream.is_empty() {
             return Err(NO_KEY_ERROR);
@@ -77,15 +77,15 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             return too_small("ID", "the target stream top item");
         }
         let length = stream.entry_ranks().len();
-        let removed = match added {
+        let removed_count = match added {
             Some(added) if added < length => {
                 return too_small("entries_added", "the target stream length");
             }
             Some(added) if counts => (added - length) as u64,
-            _ => header.removed,
+            _ => header.removed_count,
         };
         let max_deleted_id = deleted.unwrap_or(header.max_deleted_id);
-        stream.set_header(StreamHeader { last_id, max_deleted_id, removed });
+        stream.set_header(StreamHeader { last_id, max_deleted_id, removed_count });
         if last_id < header.last_id {
             // The last ID was lowered, so a consumer group may already be past the IDs of future entries.
             stream.mark_entries_skipped(last_id);

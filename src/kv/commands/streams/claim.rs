@@ -8,14 +8,14 @@ use super::consumer::{GroupConsumer, is_idle, redelivery_update};
 use super::lookup::{self, truncate_for_error};
 use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{End, at_least, is_arg};
+use crate::calls::arguments::{CollectionEnd, at_least, is_arg};
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 
 /// How many pending entries `XAUTOCLAIM` looks at for each that it may return.
-const SCANNED_PER_RESULT: usize = 10;
+const AUTOCLAIM_SCAN_FACTOR: usize = 10;
 
 /// The default `COUNT` of `XAUTOCLAIM`, and the highest that Redis takes.
 const DEFAULT_COUNT: usize = 100;
@@ -55,7 +55,7 @@ pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 /// Handles `XAUTOCLAIM key group consumer idle start [COUNT count] [JUSTID]`.
 pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut claim, first) =
-        (ClaimOptions::from_args(args)?, ids::parse_bound(args[5], End::First)?);
+        (ClaimOptions::from_args(args)?, ids::parse_bound(args[5], CollectionEnd::First)?);
     let count = claim.read_count(&args[6..])?;
     let (stream, unix_ms) = (space.collection(args[1], Stream)?, space.unix_ms());
     let group = lookup::consumer_group(&stream, args)?;
@@ -63,7 +63,7 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let mut entries = stream.entry_finder();
     for (attempts, (id, delivery)) in group.pending_from_id(&stream, first).enumerate() {
         work::check_limits(idle.len() + gone.len())?;
-        if attempts == count * SCANNED_PER_RESULT || idle.len() + gone.len() == count {
+        if attempts == count * AUTOCLAIM_SCAN_FACTOR || idle.len() + gone.len() == count {
             next = id;
             break;
         } else if !entries.contains(id) {

@@ -1,14 +1,16 @@
 //! A consumer together with its group: the update logic shared by `XREADGROUP` and the claim commands.
 
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Consumer, ConsumerId, Delivery, Group, PendingUpdate};
+use sunstar_store::collection::{
+    Collection, Consumer, ConsumerId, Delivery, PendingUpdate, StreamGroup,
+};
 
-use super::lookup::{check_name, emit_event};
+use super::lookup::{check_name_length, emit_event};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 
 pub(super) struct GroupConsumer {
-    pub(super) group: Group,
+    pub(super) group: StreamGroup,
     /// The consumer, with `seen_ms` set to the current time.
     pub(super) consumer: Consumer,
 }
@@ -19,12 +21,12 @@ impl GroupConsumer {
     pub(super) fn update<T>(
         space: &mut Keyspace<'_>,
         [key, group_name, name]: [&[u8]; 3],
-        group: Group,
+        group: StreamGroup,
         work: impl FnOnce(&mut Self, &mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
-        check_name(name)?;
+        check_name_length(name)?;
         let (seen_ms, rules) = (space.unix_ms(), space.rules());
-        let (is_new, result) = space.modify(key, Stream, |stream| {
+        let (is_new, result) = space.modify_collection(key, Stream, |stream| {
             let (mut changed, existing) = (group, group.consumer(stream, name));
             if rules.searches_pending_entries() {
                 changed.make_searchable_if_small(stream);

@@ -22,7 +22,7 @@ const REPLY_STILL_REFERENCED: i64 = 2;
 
 pub(super) fn xdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let counts = space.rules().counts_removed_entries();
-    space.modify(args[1], Stream, |stream| {
+    space.modify_collection(args[1], Stream, |stream| {
         let mut ids = ids::parse_all(if stream.is_empty() { &[] } else { &args[2..] })?;
         ids.retain(|&id| stream.remove_entry(id));
         record_deletions(stream, &ids, counts);
@@ -35,7 +35,7 @@ pub(super) fn xdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, name) = (args[1], (args.id() == Id::XACKDEL).then(|| args[2]));
     let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
-    space.modify(key, Stream, |stream| -> Outcome {
+    space.modify_collection(key, Stream, |stream| -> Outcome {
         let ((policy, texts), named_group) =
             (read_options(options)?, name.and_then(|it| stream.group(it)));
         reply.array(texts.len());
@@ -86,8 +86,8 @@ fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(DeletePolicy, &'a [&'a 
 /// Updates the stream's header for deleted entries. `counts`: whether this cluster version tracks how many were removed.
 fn record_deletions(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
     let Some(&highest) = ids.iter().max() else { return };
-    let StreamHeader { last_id, max_deleted_id, removed } = stream.header();
-    let removed = removed.saturating_add(if counts { ids.len() as u64 } else { 0 });
+    let StreamHeader { last_id, max_deleted_id, removed_count } = stream.header();
+    let removed_count = removed_count.saturating_add(if counts { ids.len() as u64 } else { 0 });
     let max_deleted_id = max_deleted_id.max(highest);
-    stream.set_header(StreamHeader { last_id, max_deleted_id, removed });
+    stream.set_header(StreamHeader { last_id, max_deleted_id, removed_count });
 }

@@ -5,7 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, StreamHeader};
 
-use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
+use super::lookup::{bad_subcommand, check_name_length, group_of_subcommand};
 use super::options::take_value;
 use super::{ids, replies};
 use crate::calls::arguments::{is_arg, parse_int};
@@ -25,15 +25,15 @@ const IDS_PER_BATCH: usize = 4_096;
 /// Handles `XGROUP CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
 pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (options, rules) = (GroupOptions::parse(args)?, space.rules());
-    space.modify(args[2], Stream, |stream| {
+    space.modify_collection(args[2], Stream, |stream| {
         if stream.is_empty() && !options.creates_stream {
             return Err(KEY_REQUIRED_ERROR);
         }
-        let position = options.read_position(stream, args)?;
+        let position = options.last_id_and_entries_read(stream, args)?;
         if stream.group(args[3]).is_some() {
             return Err(static_error("BUSYGROUP Consumer Group name already exists"));
         }
-        check_name(args[3])?;
+        check_name_length(args[3])?;
         if stream.is_empty() {
             stream.set_header(StreamHeader::default());
         }
@@ -48,7 +48,7 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let options = GroupOptions::parse(args)?;
     edit_stream(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
-        let (last, entries_read) = options.read_position(stream, args)?;
+        let (last, entries_read) = options.last_id_and_entries_read(stream, args)?;
         if last > group.last_id {
             stream.mark_entries_skipped(group.last_id);
         }
@@ -75,7 +75,7 @@ pub(super) fn create_consumer(
     let unix_ms = space.unix_ms();
     edit_stream(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
-        check_name(args[4])?;
+        check_name_length(args[4])?;
         let is_new = group.consumer(stream, args[4]).is_none();
         if is_new {
             group.add_consumer(stream, args[4], unix_ms);
@@ -117,7 +117,7 @@ fn edit_stream(
     args: Args<'_>,
     change: &mut dyn FnMut(&mut Collection<'_>) -> Outcome,
 ) -> Outcome {
-    space.modify(args[2], Stream, |it| {
+    space.modify_collection(args[2], Stream, |it| {
         if it.is_empty() { Err(KEY_REQUIRED_ERROR) } else { change(it) }
     })??;
     space.signal_key_ready(args[2], Stream);
@@ -154,7 +154,7 @@ impl GroupOptions {
     }
 
     /// Returns the group's last ID, and how many entries it has read.
-    fn read_position(
+    fn last_id_and_entries_read(
         &self,
         stream: &Collection<'_>,
         args: Args<'_>,

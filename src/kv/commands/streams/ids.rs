@@ -2,7 +2,7 @@
 
 use sunstar_rdb::StreamId;
 
-use crate::calls::arguments::End;
+use crate::calls::arguments::CollectionEnd;
 use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::work;
 
@@ -56,10 +56,10 @@ pub(super) fn parse_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
 }
 
 /// Parses one end of an ID range into an inclusive bound.
-pub(super) fn parse_bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
+pub(super) fn parse_bound(text: &[u8], end: CollectionEnd) -> Result<StreamId, Failure> {
     let (name, sequence, inward) = match end {
-        End::First => ("start", 0, 1),
-        End::Last => ("end", u64::MAX, -1),
+        CollectionEnd::First => ("start", 0, 1),
+        CollectionEnd::Last => ("end", u64::MAX, -1),
     };
     match text {
         b"-" => Ok(StreamId::ZERO),

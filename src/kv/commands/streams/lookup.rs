@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use sunstar_base::signal::no_consumer_group;
-use sunstar_store::collection::{Collection, Group};
+use sunstar_store::collection::{Collection, StreamGroup};
 
 use crate::calls::failure::{Failure, owned_error, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
@@ -12,7 +12,7 @@ use crate::calls::{Args, Outcome};
 pub(super) const NO_KEY_ERROR: Failure = static_error("ERR no such key");
 
 /// The limit on the bytes of an argument quoted in an error message.
-const QUOTED_BYTES_MAX: usize = 1_024;
+const ERROR_QUOTE_BYTES_MAX: usize = 1_024;
 
 /// Records a stream's keyspace event explicitly, for events that cannot be derived from a change of the key.
 pub(super) fn emit_event(space: &mut Keyspace<'_>, key: &[u8], event: &'static str) {
@@ -23,12 +23,15 @@ pub(super) fn emit_event(space: &mut Keyspace<'_>, key: &[u8], event: &'static s
 /// Suppresses the command's keyspace event, for commands that changed only internal state.
 pub(super) fn suppress_event(space: &mut Keyspace<'_>) {
     let recorder = space.tables_mut().events_mut();
-    let touches = recorder.replace_changes(None);
-    recorder.replace_changes(touches.map(|_| Vec::new()));
+    let touches = recorder.replace_key_changes(None);
+    recorder.replace_key_changes(touches.map(|_| Vec::new()));
 }
 
 /// Looks up the consumer group named by the arguments `COMMAND key group …`.
-pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Result<Group, Failure> {
+pub(super) fn consumer_group(
+    stream: &Collection<'_>,
+    args: Args<'_>,
+) -> Result<StreamGroup, Failure> {
     stream.group(args[2]).ok_or_else(|| no_group_error([args[1], args[2]], ""))
 }
 
@@ -36,7 +39,7 @@ pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Result<
 pub(super) fn group_of_subcommand(
     stream: &Collection<'_>,
     args: Args<'_>,
-) -> Result<Group, Failure> {
+) -> Result<StreamGroup, Failure> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(truncate_for_error);
         owned_error(no_consumer_group(format_args!(
@@ -53,8 +56,8 @@ pub(super) fn no_group_error(names: [&[u8]; 2], context: &str) -> Failure {
 }
 
 /// Refuses the name for a new group or consumer if it is too long.
-pub(super) const fn check_name(name: &[u8]) -> Outcome {
-    if name.len() > Group::NAME_MAX {
+pub(super) const fn check_name_length(name: &[u8]) -> Outcome {
+    if name.len() > StreamGroup::NAME_MAX {
         return Err(static_limit("ERR the name of a consumer or its group exceeds 64 KiB"));
     }
     Ok(())
@@ -69,5 +72,5 @@ pub(super) fn bad_subcommand(args: Args<'_>) -> Failure {
 }
 
 pub(super) fn truncate_for_error(text: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(&text[..text.len().min(QUOTED_BYTES_MAX)])
+    String::from_utf8_lossy(&text[..text.len().min(ERROR_QUOTE_BYTES_MAX)])
 }

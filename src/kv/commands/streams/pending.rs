@@ -4,12 +4,12 @@ use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
+use sunstar_store::collection::{Collection, ConsumerId, Delivery, StreamGroup};
 
 use super::consumer::is_idle;
 use super::lookup;
 use super::{ids, replies};
-use crate::calls::arguments::{End, abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -40,7 +40,7 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
             let Delivery { owner, time_ms, .. } = delivery;
             rows.array(4);
             replies::write_id(id, &mut rows);
-            rows.element(group.name_of(&stream, owner))?;
+            rows.checked_bulk(group.consumer_name(&stream, owner))?;
             let idle_ms = unix_ms.saturating_sub(time_ms).cast_signed();
             rows.integer(if owner == ConsumerId::UNOWNED { -1 } else { idle_ms });
             replies::write_number(delivery.count, &mut rows);
@@ -54,7 +54,7 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 
 fn write_summary(
     stream: &Collection<'_>,
-    group: &Group,
+    group: &StreamGroup,
     rules: Rules,
     reply: &mut Reply,
 ) -> Outcome {
@@ -71,7 +71,11 @@ fn write_summary(
     replies::write_id(last, reply);
     let mut owners = Vec::new();
     if rules.searches_pending_entries() {
-        owners.extend(group.owners(stream).map(|(id, count)| (group.name_of(stream, id), count)));
+        owners.extend(
+            group
+                .pending_per_consumer(stream)
+                .map(|(id, count)| (group.consumer_name(stream, id), count)),
+        );
         work::sort_by(&mut owners, Ord::cmp);
     } else {
         let all =
@@ -82,7 +86,7 @@ fn write_summary(
     owners.into_iter().try_for_each(|(name, count)| {
         reply.array(2);
         reply.bulk(name);
-        reply.element(Decimal::new(count.cast_signed()).as_slice())
+        reply.checked_bulk(Decimal::new(count.cast_signed()).as_slice())
     })
 }
 
@@ -95,8 +99,10 @@ impl<'a> PendingFilter<'a> {
         };
         let [first_id, last_id, entries_max, rest @ ..] = rest else { return Err(SYNTAX) };
         let entries_max = abs_usize(parse_int(entries_max)?.max(0));
-        let (first_id, last_id) =
-            (ids::parse_bound(first_id, End::First)?, ids::parse_bound(last_id, End::Last)?);
+        let (first_id, last_id) = (
+            ids::parse_bound(first_id, CollectionEnd::First)?,
+            ids::parse_bound(last_id, CollectionEnd::Last)?,
+        );
         Ok(Self { min_idle_ms, first_id, last_id, entries_max, consumer: rest.first().copied() })
     }
 
@@ -104,7 +110,7 @@ impl<'a> PendingFilter<'a> {
     fn candidates<'s>(
         &self,
         stream: &'s Collection<'s>,
-        group: Group,
+        group: StreamGroup,
         unix_ms: u64,
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 's> {
         let owner = match self.consumer.map(|name| group.consumer(stream, name)) {

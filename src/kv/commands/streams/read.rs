@@ -8,7 +8,7 @@ use sunstar_store::collection::Kind::Stream;
 
 use super::query::ReadQuery;
 use super::{ids, replies};
-use crate::calls::arguments::{End, abs_usize, is_arg, parse_int};
+use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -16,7 +16,7 @@ use crate::calls::wait::{WaitAttempt, WaitCondition};
 use crate::calls::{Args, Outcome};
 
 /// The size at which `XREAD` stops if its reply must fit a frame. One more entry of 1 MiB (1.5 in RESP) still fits.
-const FRAME_REPLY_BYTES: usize = 448 << 10;
+const SINGLE_FRAME_REPLY_BYTES: usize = 448 << 10;
 
 pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_collection(args[1], Stream)?.entry_ranks().len());
@@ -27,7 +27,10 @@ pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
-    let (first, last) = (ids::parse_bound(first, End::First)?, ids::parse_bound(last, End::Last)?);
+    let (first, last) = (
+        ids::parse_bound(first, CollectionEnd::First)?,
+        ids::parse_bound(last, CollectionEnd::Last)?,
+    );
     for option in args[4..].chunks(2) {
         match *option {
             [word, value] if is_arg(word, "COUNT") => count = abs_usize(parse_int(value)?.max(0)),
@@ -58,7 +61,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
         let mut newer = stream.entries_in(stream.ranks_after_id(position), false).take(query.limit);
         let bytes_max = if is_short {
-            FRAME_REPLY_BYTES.saturating_sub(found.len())
+            SINGLE_FRAME_REPLY_BYTES.saturating_sub(found.len())
         } else {
             query.bytes_max(found.remaining_bytes() / 2)
         };

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use sunstar_base::signal::Signal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, EntryFields, Group, PendingUpdate};
+use sunstar_store::collection::{Collection, EntryFields, PendingUpdate, StreamGroup};
 
 use super::consumer::{GroupConsumer, redelivery_update};
-use super::lookup::{check_name, no_group_error};
+use super::lookup::{check_name_length, no_group_error};
 use super::query::ReadQuery;
 use super::{ids, replies};
 use crate::calls::failure::{Failure, owned_error, static_error};
@@ -20,7 +20,7 @@ use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, WaitCondition};
 use crate::calls::{Args, Outcome, work};
 
-const ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
+const NO_GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
 struct GroupReader<'a> {
     query: ReadQuery<'a>,
@@ -34,7 +34,7 @@ struct GroupReader<'a> {
 /// The entries that one `XREADGROUP` reads from one stream.
 struct StreamRead<'a> {
     key: &'a [u8],
-    group: Group,
+    group: StreamGroup,
     /// The ID after which the consumer's own pending entries are read; `None` for `>`.
     after_id: Option<StreamId>,
     /// The IDs of pending entries that are delivered again, and of new entries.
@@ -44,7 +44,7 @@ struct StreamRead<'a> {
     entries: Reply,
     entry_count: usize,
     /// The milliseconds until the next pending entry has been idle long enough to be claimed.
-    idle_in_ms: Option<u64>,
+    claimable_in_ms: Option<u64>,
 }
 
 pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -74,13 +74,13 @@ pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
         reply.push_raw(&found.bytes_from(0));
         reply.check_size()?;
     }
-    // Every new entry makes all blocked readers retry, so a retry that finds nothing skips the update.
-    if streams > 0 || !matches!(space.wait_attempt, WaitAttempt::Retry | WaitAttempt::Last) {
+    // Every new entry makes all blocked readers retry, so a retry that finds nothing does not update its consumer.
+    if streams > 0 || !matches!(space.wait_attempt, WaitAttempt::Retry | WaitAttempt::TimedOut) {
         shares[unmarked..].iter().try_for_each(|share| reader.record_delivery(space, share))?;
     }
     match (streams, reader.query.deadline, space.wait_attempt) {
         (0, Some(deadline), WaitAttempt::First | WaitAttempt::Retry) => {
-            space.unblocks_in_ms = shares.iter().filter_map(|share| share.idle_in_ms).min();
+            space.unblocks_in_ms = shares.iter().filter_map(|share| share.claimable_in_ms).min();
             let wait =
                 WaitCondition::new(space.scope.database, Stream, reader.query.keys, deadline);
             Err(Failure::WouldBlock(Box::new(wait)))
@@ -99,11 +99,11 @@ pub(crate) fn validate_group_read(
     for (key, id) in reader.query.keys.iter().zip(reader.query.ids) {
         match run_in_slot(space, &[b"XPENDING", key, reader.group, b"-", b"+", b"0"]) {
             Err(it) if Signal::read(it.message().as_bytes()) == Some(Signal::NoConsumerGroup) => {
-                return Err(no_group_error([key, reader.group], ERROR_SUFFIX));
+                return Err(no_group_error([key, reader.group], NO_GROUP_ERROR_SUFFIX));
             }
             outcome => outcome?,
         }
-        history_after(id)?;
+        parse_history_start(id)?;
     }
     Ok(())
 }
@@ -113,7 +113,7 @@ impl<'a> GroupReader<'a> {
         let query = ReadQuery::parse(space, args)?;
         let no_group = static_error("ERR Missing GROUP option for XREADGROUP");
         let [group, consumer] = query.group_and_consumer.ok_or(no_group)?;
-        check_name(consumer)?;
+        check_name_length(consumer)?;
         let (unix_ms, reply_budget) = (space.unix_ms(), space.affordable_reply_bytes());
         Ok(Self { query, group, consumer, unix_ms, reply_budget })
     }
@@ -127,18 +127,18 @@ impl<'a> GroupReader<'a> {
         Ok(StreamRead {
             key,
             group: self.find_group(space, key)?,
-            after_id: history_after(id)?,
+            after_id: parse_history_start(id)?,
             redelivered_ids: Vec::new(),
             new: Vec::new(),
             entries: Reply::default(),
             entry_count: 0,
-            idle_in_ms: None,
+            claimable_in_ms: None,
         })
     }
 
-    fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Group, Failure> {
+    fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<StreamGroup, Failure> {
         let group = space.look_up_collection(key, Stream)?.group(self.group);
-        group.ok_or_else(|| no_group_error([key, self.group], ERROR_SUFFIX))
+        group.ok_or_else(|| no_group_error([key, self.group], NO_GROUP_ERROR_SUFFIX))
     }
 
     /// Selects the entries to read from one stream. Returns whether it appended the key and its entries to `found`.
@@ -149,7 +149,7 @@ impl<'a> GroupReader<'a> {
         found: &mut Reply,
     ) -> Result<bool, Failure> {
         if self.query.claim_idle_ms.is_some() && !share.group.is_sorted_by_time() {
-            space.modify(share.key, Stream, |stream| {
+            space.modify_collection(share.key, Stream, |stream| {
                 share.group.sort_by_time(stream);
                 stream.put_group(self.group, &share.group);
             })?;
@@ -183,7 +183,7 @@ impl<'a> GroupReader<'a> {
         };
         let mut entries = stream.entry_finder();
         let mut owned = share.group.pending_ids(stream, consumer.id, first);
-        while self.has_capacity(share)
+        while self.has_reply_capacity(share)
             && let Some(id) = owned.next()
         {
             let fields = entries.fields(id);
@@ -197,13 +197,13 @@ impl<'a> GroupReader<'a> {
         let Some(idle_min) = self.query.claim_idle_ms else { return Ok(()) };
         let mut entries = stream.entry_finder();
         let mut oldest = share.group.pending_by_age(stream);
-        while self.has_capacity(share)
+        while self.has_reply_capacity(share)
             && let Some((id, time_ms)) = oldest.next()
         {
             work::check_limits(0)?;
             let idle_ms = self.unix_ms.saturating_sub(time_ms);
             if idle_ms < idle_min {
-                share.idle_in_ms = Some(idle_min - idle_ms);
+                share.claimable_in_ms = Some(idle_min - idle_ms);
                 break;
             }
             if let Some(fields) = entries.fields(id) {
@@ -217,7 +217,7 @@ impl<'a> GroupReader<'a> {
 
     fn select_new(&self, stream: &Collection<'_>, share: &mut StreamRead<'_>) -> Outcome {
         let mut newer = stream.entries_in(stream.ranks_after_id(share.group.last_id), false);
-        while self.has_capacity(share)
+        while self.has_reply_capacity(share)
             && let Some(entry) = newer.next()
         {
             share
@@ -229,7 +229,7 @@ impl<'a> GroupReader<'a> {
 
     /// Returns whether another entry fits the reply. Free memory matters only through `reply_budget`, because a
     /// cross-group transaction runs the command twice and needs the same result.
-    fn has_capacity(&self, share: &StreamRead<'_>) -> bool {
+    fn has_reply_capacity(&self, share: &StreamRead<'_>) -> bool {
         share.entry_count < self.query.limit
             && share.entries.len() < self.query.bytes_max(self.reply_budget)
     }
@@ -278,7 +278,7 @@ impl StreamRead<'_> {
     }
 }
 
-fn history_after(id: &[u8]) -> Result<Option<StreamId>, Failure> {
+fn parse_history_start(id: &[u8]) -> Result<Option<StreamId>, Failure> {
     match id {
         b">" => Ok(None),
         b"$" | b"+" => Err(owned_error(format!(

@@ -5,7 +5,7 @@ use std::ops::Range;
 use sunstar_base::Rules;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{Collection, Group, LagCounters};
+use sunstar_store::collection::{Collection, LagCounters, StreamGroup};
 
 use super::options::DeletePolicy;
 use crate::calls::failure::Failure;
@@ -14,9 +14,9 @@ use crate::calls::{Outcome, work};
 /// The consumer groups that a removal policy has to consult or update.
 pub(super) struct GroupReferences {
     /// Under `ACKED`: the groups whose unread or unacknowledged entries must not be removed.
-    protecting_groups: Vec<Group>,
+    protecting_groups: Vec<StreamGroup>,
     /// Under `DELREF`: the groups from whose pending lists removed entries are dropped.
-    groups_to_clean: Vec<Group>,
+    groups_to_clean: Vec<StreamGroup>,
 }
 
 impl GroupReferences {
@@ -36,7 +36,7 @@ impl GroupReferences {
     }
 
     /// Returns the first `count` entries below rank `end` that no consumer group still needs. The caller removes them.
-    pub(super) fn take_unprotected(
+    pub(super) fn take_removable_ids(
         &self,
         stream: &mut Collection<'_>,
         end: usize,
@@ -79,8 +79,8 @@ impl GroupReferences {
         Ok(found)
     }
 
-    /// Adds the unprotected entries in `ranks` to `found` until it has `count`, and returns the rank reached. Makes a
-    /// single pass over each group's pending IDs from `first` on.
+    /// Adds the entries in `ranks` that no consumer group needs to `found` until it has `count`, and returns the rank
+    /// reached. Makes a single pass over each group's pending IDs from `first` on.
     fn collect_unprotected(
         &self,
         stream: &Collection<'_>,
@@ -90,7 +90,7 @@ impl GroupReferences {
         found: &mut Vec<StreamId>,
     ) -> Result<usize, Failure> {
         let pending_of =
-            |group: &Group| group.pending_from_id(stream, first).map(|it| it.0).peekable();
+            |group: &StreamGroup| group.pending_from_id(stream, first).map(|it| it.0).peekable();
         let mut pending: Vec<_> = self.protecting_groups.iter().map(pending_of).collect();
         let (mut reached, mut ids) = (ranks.start, stream.ids_in(ranks, false));
         while found.len() < count

@@ -35,8 +35,8 @@ pub(super) fn write_fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -
     let start = reply.len();
     reply.array(2 * fields.count());
     fields.pairs().try_for_each(|[name, value]| {
-        reply.element(name)?;
-        reply.element(value)
+        reply.checked_bulk(name)?;
+        reply.checked_bulk(value)
     })?;
     if fields.is_packed() {
         let plain = size_of::<StreamId>() + reply.len() - start;

@@ -19,12 +19,12 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`, and of `LIMIT`.
-const BLOCK_ENTRIES: usize = 100;
-const BLOCK_BYTES: usize = 4_096;
-const DEFAULT_LIMIT: usize = 100 * BLOCK_ENTRIES;
+const NODE_ENTRIES_MAX: usize = 100;
+const NODE_BYTES_MAX: usize = 4_096;
+const DEFAULT_TRIM_LIMIT: usize = 100 * NODE_ENTRIES_MAX;
 
 /// The overhead in bytes of a Redis stream node, and of each entry in it, excluding field names and values.
-const NODE_OVERHEAD: usize = 15;
+const LISTPACK_OVERHEAD: usize = 15;
 const ENTRY_OVERHEAD: usize = 8;
 
 /// The number of IDs removed from the groups' pending lists per batch.
@@ -33,7 +33,7 @@ const IDS_PER_BATCH: usize = 4_096;
 pub(super) fn xtrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let rules = space.rules();
     let (options, _) = AddTrimOptions::parse(args, rules)?;
-    let count = space.modify(args[1], Stream, |stream| {
+    let count = space.modify_collection(args[1], Stream, |stream| {
         if rules.trims_like_redis() {
             return trim_stream(stream, &options, rules);
         }
@@ -61,23 +61,24 @@ pub(super) fn trim_stream(
         return Ok(0);
     }
     let (header, policy) = (stream.header(), options.policy.unwrap_or_default());
-    let in_blocks = |count| round_down(stream, &all, header.removed, count);
+    let in_blocks = |count| round_down(stream, &all, header.removed_count, count);
     let mut count = match policy {
         _ if !options.is_approximate => excess,
         DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
         // Under `DELREF` and `ACKED`, Redis removes single entries, and rounds only `LIMIT` to whole nodes.
-        _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
+        _ => excess.min(in_blocks(limit.min(excess + NODE_ENTRIES_MAX))),
     };
     let references = GroupReferences::for_policy(stream, policy);
     if policy == DeletePolicy::Acknowledged {
-        // With `MAXLEN`, newer entries are removed instead of protected ones, until the stream is short enough.
+        // `MAXLEN` skips entries that a consumer group still needs, and removes newer ones until the stream is short
+        // enough.
         let end =
             if matches!(keep, TrimThreshold::MaxLen(_)) { all.end } else { all.start + excess };
-        let ids = references.take_unprotected(stream, end, count, rules)?;
+        let ids = references.take_removable_ids(stream, end, count, rules)?;
         count = ids.into_iter().filter(|&id| stream.remove_entry(id)).count();
     } else {
         let ranks = all.start..all.start + count;
-        work::check_trim(stream, count)?;
+        work::check_trim_work_limits(stream, count)?;
         let deletes_references = policy == DeletePolicy::DeleteReferences;
         for start in ranks.clone().step_by(IDS_PER_BATCH).filter(|_| deletes_references) {
             let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(IDS_PER_BATCH).collect();
@@ -86,17 +87,17 @@ pub(super) fn trim_stream(
         stream.remove_entries(ranks, rules);
     }
     if count > 0 {
-        let removed = header.removed.saturating_add(count as u64);
-        stream.set_header(StreamHeader { removed, ..header });
+        let removed_count = header.removed_count.saturating_add(count as u64);
+        stream.set_header(StreamHeader { removed_count, ..header });
     }
     Ok(count)
 }
 
 /// Estimates how many listpack nodes Redis would use for a stream, from the size of its first entry.
-pub(super) fn block_count(stream: &Collection<'_>) -> usize {
+pub(super) fn estimated_node_count(stream: &Collection<'_>) -> usize {
     let all = stream.entry_ranks();
     let first = stream.entries_in(all.clone(), false).next();
-    first.map_or(0, |it| all.len().div_ceil(block_length(it.fields)))
+    first.map_or(0, |it| all.len().div_ceil(entries_per_node(it.fields)))
 }
 
 /// Returns the ranks that a trim removes in cluster version 3, where `~` rounds to blocks of 100 entries.
@@ -105,7 +106,7 @@ pub(super) fn legacy_trim_range(stream: &Collection<'_>, options: &AddTrimOption
     let all = stream.entry_ranks();
     let mut count = excess_entry_count(stream, &all, keep).min(trim_limit(options));
     if options.is_approximate && count < all.len() {
-        count -= count % BLOCK_ENTRIES;
+        count -= count % NODE_ENTRIES_MAX;
     }
     all.start..all.start + count
 }
@@ -116,7 +117,7 @@ pub(super) fn checked_legacy_trim_range(
     options: &AddTrimOptions,
 ) -> Result<Range<usize>, Failure> {
     let excess = legacy_trim_range(stream, options);
-    work::check_trim(stream, excess.len()).map(|()| excess)
+    work::check_trim_work_limits(stream, excess.len()).map(|()| excess)
 }
 
 fn excess_entry_count(stream: &Collection<'_>, all: &Range<usize>, keep: TrimThreshold) -> usize {
@@ -127,34 +128,34 @@ fn excess_entry_count(stream: &Collection<'_>, all: &Range<usize>, keep: TrimThr
 }
 
 fn trim_limit(options: &AddTrimOptions) -> usize {
-    match options.limit.unwrap_or(DEFAULT_LIMIT) {
+    match options.limit.unwrap_or(DEFAULT_TRIM_LIMIT) {
         limit @ 1.. if options.is_approximate => limit,
         _ => usize::MAX,
     }
 }
 
-/// Rounds `count` down to a block boundary. `removed`: the number of entries removed from the stream earlier.
+/// Rounds a trim's `count` down to where a Redis stream node would end. `removed`: the entries removed earlier.
 fn round_down(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
     if count >= all.len() {
         return all.len();
     }
     // The block size is taken from the last entry to remove, so earlier small entries never keep a large one alive.
-    let length = block_length(stream.entry_at(all.start + count - 1).fields) as u64;
+    let length = entries_per_node(stream.entry_at(all.start + count - 1).fields) as u64;
     let beyond = removed.wrapping_add(count as u64) % length;
     count.saturating_sub(usize::try_from(beyond).expect("less than a block"))
 }
 
 /// Returns how many entries like `fields` fit a Redis node, which stores names once and ends when an entry might not fit.
-fn block_length(fields: EntryFields<'_>) -> usize {
-    if fields.stored_size() >= 2 * BLOCK_BYTES {
+fn entries_per_node(fields: EntryFields<'_>) -> usize {
+    if fields.stored_size() >= 2 * NODE_BYTES_MAX {
         return 1;
     }
     let packed =
         |text: &[u8]| text.len() + 2 + usize::from(text.len() > 63) + usize::from(text.len() > 125);
-    let (mut fixed, mut each) = (NODE_OVERHEAD, ENTRY_OVERHEAD);
+    let (mut fixed, mut each) = (LISTPACK_OVERHEAD, ENTRY_OVERHEAD);
     for [name, value] in fields.pairs() {
         fixed += packed(name) + name.len() + value.len();
         each += packed(value);
     }
-    BLOCK_BYTES.saturating_sub(fixed).div_ceil(each).clamp(1, BLOCK_ENTRIES)
+    NODE_BYTES_MAX.saturating_sub(fixed).div_ceil(each).clamp(1, NODE_ENTRIES_MAX)
 }

@@ -31,7 +31,7 @@ struct Options<'a> {
     /// `SATURATE`: clamps an out-of-bounds result to the bound, instead of leaving the counter unchanged.
     saturates: bool,
     expiry_option: Option<(ExpiryFormat, &'a [u8])>,
-    persists: bool,
+    removes_ttl: bool,
     /// `ENX`: a key that has an expiry keeps it.
     keeps_expiry: bool,
 }
@@ -49,7 +49,7 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { current };
     let texts = [kind.text(result)?, kind.text(result.saturating_sub(current))?];
     if is_applied {
-        store_string(space, key, texts[0].as_bytes(), expiry, !options.persists);
+        store_string(space, key, texts[0].as_bytes(), expiry, !options.removes_ttl);
     }
     reply.array(texts.len());
     for text in texts {
@@ -75,7 +75,7 @@ impl<'a> Options<'a> {
                 b"LBOUND" => options.lower_bound.replace(operand()?).is_some(),
                 b"UBOUND" => options.upper_bound.replace(operand()?).is_some(),
                 b"SATURATE" => mem::replace(&mut options.saturates, true),
-                b"PERSIST" => mem::replace(&mut options.persists, true),
+                b"PERSIST" => mem::replace(&mut options.removes_ttl, true),
                 b"ENX" => mem::replace(&mut options.keeps_expiry, true),
                 name => {
                     let form = ExpiryFormat::from_option(name).ok_or(SYNTAX)?;
@@ -83,7 +83,7 @@ impl<'a> Options<'a> {
                 }
             };
             if is_repeated
-                || options.persists && (options.expiry_option.is_some() || options.keeps_expiry)
+                || options.removes_ttl && (options.expiry_option.is_some() || options.keeps_expiry)
             {
                 return Err(SYNTAX);
             }

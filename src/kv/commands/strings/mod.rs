@@ -50,7 +50,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
 }
 
 fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.maybe_text(space.look_up_value(args[1])?);
+    reply.string_or_null(space.look_up_value(args[1])?);
     Ok(())
 }
 
@@ -58,17 +58,17 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
     let options = Options::parse(space, args, 3)?;
     let expiry = options.expiry(space, b"set")?;
-    space.check_length(value.len())?;
+    space.check_value_length(value.len())?;
     let refused = match options.condition {
         None => false,
         Some(SetCondition::Absent) => space.contains(key),
         Some(SetCondition::Present) => !space.contains(key),
-        Some(SetCondition::Compares(comparison)) => {
+        Some(SetCondition::ValueComparison(comparison)) => {
             !comparison.holds(space.value(key)?, options.comparison_operand)?
         }
     };
     if options.returns_old_value {
-        reply.maybe_text(space.look_up_value(key)?);
+        reply.string_or_null(space.look_up_value(key)?);
     } else if refused {
         reply.null();
     } else {
@@ -81,7 +81,7 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.check_length(args[2].len())?;
+    space.check_value_length(args[2].len())?;
     let exists = space.contains(args[1]);
     if !exists {
         space.put(args[1], args[2], 0);
@@ -92,21 +92,21 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let expiry = parse_expiry(space, ExpiryFormat::for_command(args.id()), args[2], args[0])?;
-    space.check_length(args[3].len())?;
+    space.check_value_length(args[3].len())?;
     store_string(space, args[1], args[3], Some(expiry), false);
     reply.ok();
     Ok(())
 }
 
 fn getset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.check_length(args[2].len())?;
-    reply.maybe_text(space.look_up_value(args[1])?);
+    space.check_value_length(args[2].len())?;
+    reply.string_or_null(space.look_up_value(args[1])?);
     space.put(args[1], args[2], 0);
     Ok(())
 }
 
 fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.maybe_text(space.look_up_value(args[1])?);
+    reply.string_or_null(space.look_up_value(args[1])?);
     space.remove(args[1]);
     Ok(())
 }
@@ -115,11 +115,11 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     let options = Options::parse(space, args, 2)?;
     if space.uses_redis_reply_fixes() && space.value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
-        reply.maybe_text(space.look_up_value(args[1])?);
+        reply.string_or_null(space.look_up_value(args[1])?);
         return Ok(());
     }
     let deadline = options.expiry(space, b"getex")?;
-    reply.maybe_text(space.look_up_value(args[1])?);
+    reply.string_or_null(space.look_up_value(args[1])?);
     match deadline {
         Some(expiry) if expiry <= space.now_ms() => {
             space.remove(args[1]);
@@ -133,7 +133,7 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bytes = args[1..].iter().map(|key| space.string_len(key).unwrap_or(0) + 16);
-    let is_long = space.owner_id.is_some();
+    let is_long = space.chunk_owner.is_some();
     if !is_long && bytes.sum::<usize>() > CALL_REPLY_MAX {
         return Err(static_limit("ERR the values together exceed what one reply may hold"));
     }
@@ -142,7 +142,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         if at.is_multiple_of(PREFETCH_BATCH) {
             space.prefetch(args[1 + at..].iter().copied());
         }
-        reply.maybe_text(space.look_up_value(key).unwrap_or(None));
+        reply.string_or_null(space.look_up_value(key).unwrap_or(None));
         if is_long {
             reply.check_size()?;
         }
@@ -167,18 +167,18 @@ fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let start = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     let end = number::to_i64(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
-    let range = range_of((start, end), value.len());
+    let range = resolve_range((start, end), value.len());
     reply.bulk_range(value, range.map_or(0..0, |(first, last)| first..last + 1));
     Ok(())
 }
 
 /// Resolves `start` and `end` to inclusive indexes into `length` items. Negative values count from the end. Returns
 /// `None` if the range is empty.
-pub(super) fn range_of((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
+pub(super) fn resolve_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     if start < 0 && end < 0 && start > end { None } else { clamped_range((start, end), length) }
 }
 
-/// Like [`range_of`], but clamps both indexes before comparing them, so two indexes before the start select index 0.
+/// Like [`resolve_range`], but clamps both indexes before comparing them, so two indexes before the start select index 0.
 pub(super) fn clamped_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     let count = i64::try_from(length).expect("fits into memory");
     let from_end = |at: i64| if at < 0 { at.saturating_add(count).max(0) } else { at };

@@ -25,7 +25,7 @@ pub(crate) struct MsetArgs<'a> {
 
 pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let all = MsetArgs::parse(space, args)?;
-    all.pairs.iter().try_for_each(|[_, value]| space.check_length(value.len()))?;
+    all.pairs.iter().try_for_each(|[_, value]| space.check_value_length(value.len()))?;
     let holds = |wanted| all.pairs.iter().all(|[key, _]| space.contains(key) == wanted);
     let is_allowed = all.must_exist().is_none_or(holds);
     let first_now = space.now();

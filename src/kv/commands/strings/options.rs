@@ -12,7 +12,7 @@ use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options<'a> {
     pub(super) condition: Option<SetCondition>,
-    /// The value or digest for a [`SetCondition::Compares`].
+    /// The value or digest for a [`SetCondition::ValueComparison`].
     pub(super) comparison_operand: &'a [u8],
     pub(super) returns_old_value: bool,
     pub(super) keep_ttl: bool,
@@ -25,7 +25,7 @@ pub(super) struct Options<'a> {
 pub(super) enum SetCondition {
     Absent,
     Present,
-    Compares(Comparison),
+    ValueComparison(Comparison),
 }
 
 impl<'a> Options<'a> {
@@ -52,7 +52,7 @@ impl<'a> Options<'a> {
                     options.expiry = Some((form, [word, words.next().ok_or(SYNTAX)?]));
                 }
                 name if is_set && space.rules().has_newer_options() => {
-                    options.set_condition(SetCondition::Compares(
+                    options.set_condition(SetCondition::ValueComparison(
                         Comparison::parse(name).ok_or(SYNTAX)?,
                     ))?;
                     options.comparison_operand = words.next().ok_or(SYNTAX)?;

@@ -7,7 +7,7 @@ use crate::{Limits, Progress, SizeLimit};
 pub(super) const SMALL_LIMITS: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
 
 /// Every way in which a command changes the tables. `K` and `L` stand for keys, `N` for a number, `V` for a value.
-const TEMPLATES: &[&str] = &[
+const COMMAND_TEMPLATES: &[&str] = &[
     "SET sK V",
     "SET sK V PX N",
     "SET hK V",
@@ -52,8 +52,11 @@ const TEMPLATES: &[&str] = &[
 ];
 
 fn random_command(random: &mut fastrand::Rng) -> Vec<u8> {
-    let template =
-        if random.u16(..400) == 0 { "FLUSHSLOT" } else { random.choice(TEMPLATES).unwrap() };
+    let template = if random.u16(..400) == 0 {
+        "FLUSHSLOT"
+    } else {
+        random.choice(COMMAND_TEMPLATES).unwrap()
+    };
     call_of(template.split(' ').map(|word| match word.as_bytes() {
         [b'N'] => random.u32(1..40).to_string(),
         [b'V'] => {
@@ -95,7 +98,7 @@ impl TestHost {
     }
 
     /// Applies `operations` in one log entry that lets the state grow by `more` bytes.
-    fn apply_capped(
+    fn apply_with_growth_limit(
         &mut self,
         more: u64,
         is_hard: bool,
@@ -115,7 +118,7 @@ impl TestHost {
     }
 
     fn apply_when_full(&mut self, call: &[u8]) -> Status {
-        self.apply_capped(0, true, &[call_op(call)])[0].status
+        self.apply_with_growth_limit(0, true, &[call_op(call)])[0].status
     }
 }
 
@@ -124,8 +127,8 @@ fn an_undone_transaction_leaves_no_trace() {
     let too_long = call_of(["SETRANGE", "{t}long", "536870912", "x"]);
     for seed in 0..6 {
         let (mut random, mut host) = (fastrand::Rng::with_seed(seed), TestHost::new());
-        host.machine.record_events(Some(u128::MAX));
-        host.machine.track_changes();
+        host.machine.set_notification_classes(Some(u128::MAX));
+        host.machine.track_key_changes();
         for round in 0..60 {
             host.call(&random_transaction(&mut random));
             host.call(&["BLOCK", "START", &round.to_string(), "BLPOP", "{t}l0", "0"]);
@@ -134,15 +137,18 @@ fn an_undone_transaction_leaves_no_trace() {
             host.send("EXISTS {t}");
             let (before, snapshot) =
                 (host.fingerprint(), random.bool().then(|| host.machine.snapshot()));
-            let _ = (host.machine.take_events(), host.machine.take_changes());
+            let _ = (host.machine.take_notifications(), host.machine.take_key_changes());
             let mut words = random_transaction(&mut random);
             words.push(too_long.clone());
             let reply = host.call(&words);
             let expected = "-EXECABORT Transaction discarded because of: string";
             assert!(reply.starts_with(expected), "{reply}");
             assert_eq!(host.fingerprint(), before, "seed {seed}, round {round}");
-            assert_eq!((host.machine.take_events(), host.machine.take_wakeups()), (vec![], vec![]));
-            let changes = host.machine.take_changes();
+            assert_eq!(
+                (host.machine.take_notifications(), host.machine.take_wakeups()),
+                (vec![], vec![])
+            );
+            let changes = host.machine.take_key_changes();
             assert!(changes.iter().all(|it| *it == sunstar_base::Change::Any), "{changes:?}");
             drop(snapshot);
             host.check_invariants();
@@ -196,8 +202,11 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
     let endless = script_call("while true do end");
-    let answers =
-        TestHost::with_limits(SMALL_LIMITS).apply_capped(0, true, &[call_op(&endless); 2]);
+    let answers = TestHost::with_limits(SMALL_LIMITS).apply_with_growth_limit(
+        0,
+        true,
+        &[call_op(&endless); 2],
+    );
     assert!(reply_text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 
@@ -229,7 +238,7 @@ fn replicas_stop_a_transaction_at_the_same_work() {
     }
     let mut replica = host.clone_via_snapshot();
     replica.machine.set_limits(SMALL_LIMITS);
-    replica.machine.record_events(Some(u128::MAX));
+    replica.machine.set_notification_classes(Some(u128::MAX));
     let (union, mut replies) = (call_of(["ZUNIONSTORE", "{t}all", "1", "{t}z"]), Vec::new());
     for count in [1, 8, 12, 16, 100] {
         let exec = [vec![&b"EXEC"[..], b"0"], vec![&union[..]; count]].concat();
@@ -243,7 +252,7 @@ fn replicas_stop_a_transaction_at_the_same_work() {
 
 #[test]
 fn commands_that_add_no_data_run_when_memory_is_full() {
-    let mut host = TestHost::with_limits(Limits { journal_max: 100_000, ..SMALL_LIMITS });
+    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 100_000, ..SMALL_LIMITS });
     let value = "v".repeat(2_000);
     for number in 0..300 {
         host.call(&["RPUSH", "{t}jobs", &value]);
@@ -265,7 +274,7 @@ fn commands_that_add_no_data_run_when_memory_is_full() {
         script_call("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
         exec(&["DEL {t}old", "DEL {t}jobs"]),
     ] {
-        let answers = host.apply_capped(0, true, &[call_op(&call)]);
+        let answers = host.apply_with_growth_limit(0, true, &[call_op(&call)]);
         let reply = answers[0].reply.as_deref().map(reply_text);
         assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
     }
@@ -288,24 +297,24 @@ fn command_over_memory_limit_is_rejected_or_defers_its_frame() {
     let frame = [put(b"a", b"1"), put(b"b", &large), Operation::Delete { key: b"a" }];
     let statuses = |answers: Vec<Answer>| answers.iter().map(|it| it.status).collect::<Vec<_>>();
     let deferred = [Status::Ok, Status::WindowExceeded, Status::WindowExceeded];
-    assert_eq!(statuses(host.apply_capped(1_000, false, &frame)), deferred);
+    assert_eq!(statuses(host.apply_with_growth_limit(1_000, false, &frame)), deferred);
     assert!(host.machine.take_needed_memory_bytes() > Some(5_000));
     let rejected = [Status::Ok, Status::MemoryFull, Status::Ok];
-    assert_eq!(statuses(host.apply_capped(1_000, true, &frame)), rejected);
+    assert_eq!(statuses(host.apply_with_growth_limit(1_000, true, &frame)), rejected);
     assert_eq!(host.machine.key_count(), 0);
-    assert_eq!(statuses(host.apply_capped(6_000, true, &frame)), [Status::Ok; 3]);
+    assert_eq!(statuses(host.apply_with_growth_limit(6_000, true, &frame)), [Status::Ok; 3]);
 }
 
 #[test]
 fn trim_copies_no_large_elements_and_rename_is_accounted() {
-    let mut host = TestHost::with_limits(Limits { journal_max: 1 << 20, ..SMALL_LIMITS });
+    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 1 << 20, ..SMALL_LIMITS });
     let element = "e".repeat(300_000);
     for key in ["{t}list", "{t}other"] {
         host.call(&["RPUSH", key, &element, &element, &element, &element]);
     }
     let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
                  redis.call('ltrim', '{t}list', 0, 3) end return 1";
-    let answers = host.apply_capped(0, true, &[call_op(&script_call(trims))]);
+    let answers = host.apply_with_growth_limit(0, true, &[call_op(&script_call(trims))]);
     assert_eq!(answers[0].reply.as_deref().map(reply_text).as_deref(), Some(":1"));
     let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
                    redis.call('lset', '{t}other', 0, e) \
@@ -330,7 +339,7 @@ fn decoding_and_lookups_are_metered() {
 fn time_slicing_does_not_change_results() {
     let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
     let mut host = TestHost::with_limits(SMALL_LIMITS);
-    let mut sliced = TestHost::with_limits(Limits { slice_work: 700, ..SMALL_LIMITS });
+    let mut sliced = TestHost::with_limits(Limits { time_slice_work: 700, ..SMALL_LIMITS });
     let endless =
         script_call("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
     for round in 0..40 {
@@ -342,7 +351,7 @@ fn time_slicing_does_not_change_results() {
         let (position, before) = (expected.logged_at, (machine.applied(), machine.state_hash()));
         machine.begin_entry(position.index, Term(1), WallTime(host.now_ms * 1_000));
         machine.begin_time_slice();
-        let mut progress = machine.apply_in_slices(move |machine| {
+        let mut progress = machine.apply_in_time_slices(move |machine| {
             let mut batch = machine.begin_batch(session, sequence).expect("open");
             batch.apply(position, Some(Command { sequence, operation: call_op(&call) }))
         });

@@ -69,7 +69,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
                 assert_eq!(counted, [keys as u64; 3], "seed {seed}");
             }
             assert_eq!(destination.content_hash(), later.content_hash(), "seed {seed}");
-            let expected_bytes = later.clone().with_rules(destination.rules()).bytes();
+            let expected_bytes = later.clone().with_memory_rules(destination.rules()).bytes();
             assert_eq!(destination.bytes(), expected_bytes, "seed {seed}");
             earlier = later;
         }
@@ -77,7 +77,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
         let (export, mut target, mut sum) =
             (backup.export_for_restore(1, None), TestHost::new(), 0_u64);
         for chunk in collect_chunks(export.all_chunks(Index::ZERO)) {
-            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().put_hash);
+            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().written_entries_hash);
             assert!(target.load_chunk(&chunk).starts_with("*3"), "seed {seed}");
         }
         assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
@@ -141,7 +141,7 @@ fn commands_over_a_limit_fail_without_effect() {
     assert!(host.send(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
     assert!(host.send("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
     // From cluster version 4 on, the work meter limits a command's time, so the element limits only bound its memory.
-    host.machine.raise_version(ClusterVersion::FOURTH);
+    host.machine.raise_cluster_version(ClusterVersion::FOURTH);
     assert_eq!(host.send(&format!("SUNIONSTORE {{t}}u{}", " {t}s".repeat(501))), ":1000");
     assert!(
         host.send(&format!("SUNION{}", " {t}s".repeat(4_001))).starts_with("-ERR too much work")

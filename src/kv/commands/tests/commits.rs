@@ -10,7 +10,7 @@ use crate::Limits;
 const LARGE_COUNT: usize = 510_000;
 
 impl TestHost {
-    /// Prepares `requests` in a range with only the slot of `o`, and commits under `limits`. Returns the answer to `RUN`.
+    /// Prepares `requests` in a one-slot range for key `o`, commits them under `limits`, and returns the response.
     fn commit_in_slot_range(&mut self, requests: &[&str], limits: Limits) -> String {
         let transaction = Transaction { since: 0, ..transaction(1) };
         let requests = encode_all(requests);

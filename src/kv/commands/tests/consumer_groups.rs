@@ -1,7 +1,7 @@
 //! Tests of consumer groups that involve time, blocking, limits or a second replica. `tests/system/likeness` compares
 //! their replies with Redis'.
 
-use sunstar_store::effects::Event;
+use sunstar_store::effects::PubSubEvent;
 
 use super::*;
 use crate::Limits;
@@ -36,7 +36,7 @@ fn host_with_pending_entries() -> TestHost {
     host
 }
 
-fn take_served(host: &mut TestHost) -> Vec<String> {
+fn take_unblocked_replies(host: &mut TestHost) -> Vec<String> {
     host.machine.take_wakeups().iter().map(|it| reply_text(&it.1)).collect()
 }
 
@@ -125,11 +125,13 @@ fn each_group_serves_its_longest_waiter() {
         host.send(&format!("BLOCK START {id} {}", BLOCKING_READ.replace("g c", reader)));
     }
     host.send("XADD {t}s 1 f v");
-    assert_eq!(take_served(&mut host), ["%+1 $4 {t}s *1 *2 $3 1-0 *2 $1 f $1 v"; 2]);
+    assert_eq!(take_unblocked_replies(&mut host), ["%+1 $4 {t}s *1 *2 $3 1-0 *2 $1 f $1 v"; 2]);
     host.assert_replies(
         "XPENDING {t}s g - + 9 => *1 *4 $3 1-0 $1 c :0 :1\nXGROUP DESTROY {t}s g => :1",
     );
-    assert!(matches!(&take_served(&mut host)[..], [reply] if reply.starts_with("-NOGROUP")));
+    assert!(
+        matches!(&take_unblocked_replies(&mut host)[..], [reply] if reply.starts_with("-NOGROUP"))
+    );
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn blocked_claiming_reader_wakes_when_an_entry_becomes_idle() {
 #[test]
 fn group_and_consumer_changes_emit_events_but_deliveries_do_not() {
     let mut host = host_with_stream(3);
-    host.machine.record_events(Some(u128::MAX));
+    host.machine.set_notification_classes(Some(u128::MAX));
     for (command, expected) in [
         ("XGROUP CREATE {t}new g 0 MKSTREAM", "new xgroup-create"),
         (BLOCKING_READ, "xgroup-createconsumer"),
@@ -161,8 +163,9 @@ fn group_and_consumer_changes_emit_events_but_deliveries_do_not() {
         ("XGROUP DESTROY {t}s g", ""),
     ] {
         host.send(command);
-        let name = |event| if let Event::Key { name, .. } = event { name } else { "other" };
-        let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
+        let name =
+            |event| if let PubSubEvent::Keyspace { name, .. } = event { name } else { "other" };
+        let names: Vec<_> = host.machine.take_notifications().into_iter().map(name).collect();
         assert_eq!(names.join(" "), expected, "{command}");
     }
 }

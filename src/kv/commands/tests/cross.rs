@@ -29,7 +29,7 @@ impl TestHost {
         reply_text(&self.step(other(), &encode(words)))
     }
 
-    fn version_stamp(&self, words: &str) -> Vec<u8> {
+    fn read_version_hash(&self, words: &str) -> Vec<u8> {
         let call = [Step::Stamp.head(), encode(words)].concat();
         self.machine.call(other(), &call).expect("served").1
     }
@@ -173,7 +173,7 @@ fn prepare_reserves_the_memory_needed_to_commit() {
     leader.commit(&mut host);
     let bytes_before = host.machine.bytes();
     assert!(bytes_before > 3_000_000);
-    host.begin_limited_entry(|_| 1);
+    host.begin_entry_with_limit(|_| 1);
     let run = Operation::Call { slot: other(), call: &Step::Run.of(&leader.transaction) };
     assert_eq!(host.apply_in_entry(None, run).status, Status::Ok);
     assert!(host.machine.bytes() <= bytes_before);
@@ -204,17 +204,17 @@ fn a_backup_has_all_of_a_transaction_or_nothing() {
 #[test]
 fn stamp_changes_when_a_key_is_created_and_deleted() {
     let mut host = TestHost::new();
-    let absent = host.version_stamp("MGET o");
+    let absent = host.read_version_hash("MGET o");
     host.send_remote("SET {o}beside 1");
-    assert_eq!(host.version_stamp("MGET o"), absent);
+    assert_eq!(host.read_version_hash("MGET o"), absent);
     host.send_remote("SET o 1");
-    let present = host.version_stamp("MGET o");
+    let present = host.read_version_hash("MGET o");
     host.send_remote("SET o 1");
-    assert!(absent != present && host.version_stamp("MGET o") != present);
+    assert!(absent != present && host.read_version_hash("MGET o") != present);
     host.send_remote("DEL o");
-    assert_ne!(host.version_stamp("MGET o"), absent);
+    assert_ne!(host.read_version_hash("MGET o"), absent);
     let replica = host.clone_via_snapshot();
-    assert_ne!(replica.version_stamp("MGET o"), absent, "a new replica knows of no removal");
+    assert_ne!(replica.read_version_hash("MGET o"), absent, "a new replica knows of no removal");
 }
 
 #[test]

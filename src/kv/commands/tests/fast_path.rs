@@ -5,7 +5,7 @@ use sunstar_txn::Step;
 use super::locks::lock_call;
 use super::*;
 use crate::Limits;
-use crate::commands::native::fast_path::{FAST_PATH_WORK_MAX, maybe_execute};
+use crate::commands::native::fast_path::{FAST_PATH_WORK_MAX, try_execute};
 
 fn random_command(rng: &mut fastrand::Rng) -> String {
     let mut any = |words: &[&str]| words[rng.usize(..words.len())].to_owned();
@@ -46,7 +46,7 @@ fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
 
 /// Applies a call in an entry that lets the state grow by `headroom`.
 fn apply_with_headroom(host: &mut TestHost, call: &[u8], headroom: u64) -> Answer {
-    host.begin_limited_entry(|used| used + headroom);
+    host.begin_entry_with_limit(|used| used + headroom);
     host.apply_in_entry(None, call_op(call))
 }
 
@@ -75,7 +75,7 @@ fn fast_path_matches_the_handlers_in_replies_and_state() {
 fn common_set_and_expire_forms_take_the_fast_path() {
     let mut host = TestHost::new();
     let mut reply = |words: &str| {
-        maybe_execute(host.machine.tables_mut(), slot(), &encode(words))
+        try_execute(host.machine.tables_mut(), slot(), &encode(words))
             .map(|reply| reply_text(&reply))
     };
     for words in [
@@ -103,7 +103,7 @@ fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
     let mut is_direct = |nonce: Option<u64>, key| {
         let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
         let call = [head, call_of(["SET", key, "v"])].concat();
-        maybe_execute(host.machine.tables_mut(), slot(), &call).is_some()
+        try_execute(host.machine.tables_mut(), slot(), &call).is_some()
     };
     assert!(is_direct(Some(1), "{t}a") && is_direct(None, "{t}free"));
     assert!(
@@ -122,7 +122,7 @@ fn age_get_fast_path_matches_the_handler() {
         let answers = [&["GET", key][..], &["IN", "0", "GET", key]].map(|words| {
             host.machine.take_lookup_counts();
             let call = [Step::Age.head(), call_of(words)].concat();
-            (host.machine.answer_call(None, slot(), &call), host.machine.take_lookup_counts())
+            (host.machine.execute_read(None, slot(), &call), host.machine.take_lookup_counts())
         });
         assert_eq!(answers[0], answers[1], "step {step}: {key}");
     }

@@ -1,7 +1,7 @@
 //! Tests of hash field expiry that involve time, many fields or a second replica. `tests/system/likeness` compares
 //! replies with Redis'.
 
-use sunstar_store::effects::Event;
+use sunstar_store::effects::PubSubEvent;
 
 use super::*;
 
@@ -111,15 +111,15 @@ fn watch_detects_an_expired_field_that_is_not_yet_removed() {
 #[test]
 fn hash_is_deleted_when_its_last_field_expires() {
     let mut host = host_with_expiring_fields(20_000);
-    host.machine.record_events(Some(u128::MAX));
+    host.machine.set_notification_classes(Some(u128::MAX));
     host.now_ms = 3_000;
     host.assert_replies(
         "HDEL {t}h lasting => :1\nEXISTS {t}h => :0\nHSETEX {t}g PX 5 FIELDS 1 a 1 => :1",
     );
     host.now_ms = 3_005;
     host.assert_replies("TYPE {t}g => +none");
-    let name = |event| if let Event::Key { name, .. } = event { name } else { "" };
-    let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
+    let name = |event| if let PubSubEvent::Keyspace { name, .. } = event { name } else { "" };
+    let names: Vec<_> = host.machine.take_notifications().into_iter().map(name).collect();
     assert_eq!(names, ["hexpired", "hdel", "del", "new", "hset", "hexpire", "hexpired", "del"]);
     assert_eq!((host.machine.key_count(), host.machine.take_expired_count()), (0, 0));
 }

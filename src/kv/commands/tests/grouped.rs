@@ -1,4 +1,4 @@
-//! Tests transaction steps that cover several slots of a group, on one state machine. The slot of `o` stores the record.
+//! Tests transactions that prepare several slots of a group at once. The slot of key `o` stores the prepare record.
 
 use sunstar_txn::dating::{StepParams, StepTimes};
 use sunstar_txn::traces::{self, Trace};
@@ -27,8 +27,8 @@ impl TestHost {
         }
     }
 
-    /// Commits a transaction whose keys `o`, `p` and `q` count as another group than `{t}` and `u`.
-    fn commit_grouped(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
+    /// Commits a transaction as if the keys `o`, `p` and `q` were in one group, and `{t}` and `u` in another.
+    fn commit_two_group_txn(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
         let mut delegates = Keepers::new(slot(), 1);
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
             delegates.add(slot_of(key), group);
@@ -78,7 +78,8 @@ impl TestHost {
 fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
     let mut host = TestHost::new();
     let receipt = host.prepare_group("o", &encode_all(&["INCR o", "INCR p", "INCR p"])).unwrap();
-    let (slots, reply) = host.commit_grouped(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
+    let (slots, reply) =
+        host.commit_two_group_txn(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
     assert_eq!(reply, "*4 :1 :1 :1 :2");
     assert_eq!(["o", "p", "u"].map(|key| slots.contains(&slot_of(key))), [true, true, false]);
 
@@ -174,7 +175,7 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     let before = backed_up(&host);
     let receipt = host.prepare_group("o", &encode_all(&commands[..4])).unwrap();
     assert_eq!(backed_up(&host), before);
-    host.commit_grouped(&receipt, &commands);
+    host.commit_two_group_txn(&receipt, &commands);
     let between = backed_up(&host);
     host.now_ms += 50;
     host.send_step(Step::Run, "o");
@@ -200,7 +201,7 @@ fn traces_list_the_prepared_writes_of_each_slot() {
 fn recovered_slot_copy_commits_only_its_own_writes() {
     let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
-    let export = host.machine.export(other()).unwrap();
+    let export = host.machine.export_slot(other()).unwrap();
     host.send_step(Step::Run, "o");
     host.machine.discard_slot(other());
     let round = export.all_chunks(host.machine.begin_import(other()).unwrap());
@@ -217,7 +218,7 @@ fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('set', 'o', table.concat(redis.call('spop', 'p', 3), '_'))";
     host.prepare_group("o", &key_script(source)).unwrap();
-    host.machine.raise_version(ClusterVersion::NEWEST);
+    host.machine.raise_cluster_version(ClusterVersion::NEWEST);
     host.send_step(Step::Run, "o");
     let taken = host.run_in_key_slot("GET o").split(' ').nth(1).unwrap().replace('_', " ");
     assert_eq!(host.run_in_key_slot(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
@@ -233,7 +234,10 @@ fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
             host.run_in_key_slot(words);
         }
         let step = [Step::Hold.grouped(&transaction(5), &params), call_of([encode_all(&[read])])];
-        StepTimes::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
+        StepTimes::from_answer(&host.step(other(), &step.concat()))
+            .unwrap()
+            .validity
+            .expired_before_lock()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
         assert!(is_invalid(ClusterVersion::NEWEST, read), "{read}");

@@ -1,6 +1,6 @@
 //! Tests the lock table by sending calls directly to one state machine that has all slots.
 
-use sunstar_txn::locks::{ACQUIRED_PREFIX, FREE, LockOp, OVERDUE_PREFIX, WAITING_PREFIX};
+use sunstar_txn::locks::{ACQUIRED_PREFIX, FREE, LEASE_OVERDUE_PREFIX, LockOp, WAITING_PREFIX};
 use sunstar_txn::{Answer as Told, Step, Transaction};
 
 use super::cross::other;
@@ -22,7 +22,7 @@ fn test_transaction(since: u64) -> Transaction {
     Transaction { lease_ms: 2_000, ..transaction(since) }
 }
 
-/// Lock helpers, which send all their calls to the slot of the key `o`.
+/// Test helpers that take and release locks, all in the slot of the key `o`.
 impl TestHost {
     /// Prepares one command. On a conflict, the error says whether the transaction must yield to an older one.
     fn prepare(&mut self, since: u64, words: &str) -> Result<(), bool> {
@@ -105,7 +105,7 @@ fn command_queued_behind_a_long_lock_frees_its_other_keys() {
         host.now_ms += pause;
         let answer = host.queue_for_lock("DEL {o}a {o}b");
         assert!(answer.starts_with(WAITING_PREFIX));
-        answer.starts_with(OVERDUE_PREFIX)
+        answer.starts_with(LEASE_OVERDUE_PREFIX)
     });
     assert_eq!((overdue, host.prepare(6, "INCR {o}b")), ([false, false, true], Ok(())));
 }
@@ -150,7 +150,7 @@ fn unused_reservation_passes_to_the_next_watcher() {
     assert_eq!(host.send_remote("LLEN o"), ":1");
 }
 
-/// If each departing reader woke the others, the work per stream entry would be quadratic in the readers.
+/// If each reader that stops waiting woke the others, one `XADD` would take time quadratic in the readers.
 #[test]
 fn a_reader_that_leaves_wakes_no_other_again() {
     let (mut host, ids) = (TestHost::new(), [b"1", b"2", b"3"]);

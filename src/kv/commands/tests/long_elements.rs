@@ -100,14 +100,14 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
 
 #[test]
 fn long_result_is_rejected_without_enough_memory() {
-    let mut host = TestHost::with_limits(Limits { journal_max: 1 << 10, ..Limits::STANDARD });
+    let mut host = TestHost::with_limits(Limits { undo_bytes_max: 1 << 10, ..Limits::STANDARD });
     host.assert_long_replies("SETBIT {t}b 4294967295 1 => :0");
     let dumped = payload::dump_string(&vec![7; 40 << 20]);
     for call in [
         call_of(["BITOP", "NOT", "{t}c", "{t}b"]),
         call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]),
     ] {
-        host.begin_limited_entry(|used| used);
+        host.begin_entry_with_limit(|used| used);
         assert_eq!(host.apply_in_entry(None, call_op(&call)).status, Status::MemoryFull);
         assert!(sunstar_meter::used() < 3_000_000, "it is refused before it is made");
     }
@@ -115,13 +115,13 @@ fn long_result_is_rejected_without_enough_memory() {
 
 #[test]
 fn scanning_a_long_string_yields_between_time_slices() {
-    let mut host = TestHost::with_limits(Limits { slice_work: 10_000, ..Limits::STANDARD });
+    let mut host = TestHost::with_limits(Limits { time_slice_work: 10_000, ..Limits::STANDARD });
     host.send("SETBIT {t}b 16777215 1");
     for words in ["BITCOUNT {t}b", "BITPOS {t}b 1", "DUMP {t}b"] {
         host.machine.begin_time_slice();
         let call = encode(words);
         let (mut progress, mut slices) =
-            (host.machine.read_in_slices(move |it| it.call(slot(), &call)), 1);
+            (host.machine.read_in_time_slices(move |it| it.call(slot(), &call)), 1);
         while let Progress::Suspended(rest) = progress {
             host.machine.begin_time_slice();
             (progress, slices) = (rest.resume(&mut host.machine), slices + 1);

@@ -19,7 +19,7 @@ impl TestHost {
     }
 
     pub(super) fn export(&self) -> SlotExport {
-        self.machine.export(slot()).unwrap()
+        self.machine.export_slot(slot()).unwrap()
     }
 
     /// Imports one round of chunks, restarting from a snapshot after the first chunk. Returns the total bytes.
@@ -43,7 +43,7 @@ impl TestHost {
         let mut chunks = self.machine.backup_view().slot_chunks(slot(), None);
         while let Some(chunk) = chunks.next_piece(CHUNK_BYTES) {
             content.apply(&chunk).unwrap();
-            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().put_hash);
+            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().written_entries_hash);
         }
         assert_eq!(sum, self.export().content_hash());
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
@@ -194,7 +194,7 @@ fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
 #[test]
 fn mset_records_one_event_for_each_pair_of_any_length() {
     let (mut host, long) = (TestHost::new(), "x".repeat(1_100_000));
-    host.machine.record_events(Some(1 << b'$'));
+    host.machine.set_notification_classes(Some(1 << b'$'));
     host.call(&["MSET", "{t}a", &long, "{t}a", &long, "{t}b", "short"]);
-    assert_eq!(host.machine.take_events().len(), 3);
+    assert_eq!(host.machine.take_notifications().len(), 3);
 }

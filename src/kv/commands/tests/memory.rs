@@ -10,7 +10,7 @@ const MIB: usize = 1 << 20;
 /// Returns a host with a list of 6 MiB, and one of 200 short elements.
 fn host_with_list(version: ClusterVersion) -> TestHost {
     let mut host = TestHost::at_version(version);
-    host.machine.set_limits(Limits { journal_max: 1 << 20, ..Limits::STANDARD });
+    host.machine.set_limits(Limits { undo_bytes_max: 1 << 20, ..Limits::STANDARD });
     for _ in 0..6 {
         host.call(&["RPUSH", "{t}list", &"e".repeat(MIB)]);
     }
@@ -22,8 +22,8 @@ fn host_with_list(version: ClusterVersion) -> TestHost {
 
 impl TestHost {
     /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
-    pub(super) fn with_memory(&mut self, free: u64, call: &[u8]) -> Status {
-        self.begin_limited_entry(|used| used + (free << 20));
+    pub(super) fn apply_with_free_mib(&mut self, free: u64, call: &[u8]) -> Status {
+        self.begin_entry_with_limit(|used| used + (free << 20));
         let answer = self.apply_in_entry(Some([1; _]), call_op(call));
         assert!(answer.reply.as_ref().is_none_or(|it| !it.starts_with(b"-")), "{answer:?}");
         answer.status
@@ -54,11 +54,11 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
         let (mut host, shown) =
             (host_with_list(ClusterVersion::NEWEST), format!("{:.200}", reply_text(&call)));
         let before = host.machine.content_hash();
-        assert_eq!(host.with_memory(8, &call), Status::MemoryFull, "{shown}");
+        assert_eq!(host.apply_with_free_mib(8, &call), Status::MemoryFull, "{shown}");
         assert_eq!(host.machine.content_hash(), before);
         assert!(host.machine.take_needed_memory_bytes() > Some(host.machine.bytes() + (8 << 20)));
-        assert_eq!(host.with_memory(100, &call), Status::Ok, "{shown}");
-        let old_status = host_with_list(ClusterVersion::FOURTH).with_memory(8, &call);
+        assert_eq!(host.apply_with_free_mib(100, &call), Status::Ok, "{shown}");
+        let old_status = host_with_list(ClusterVersion::FOURTH).apply_with_free_mib(8, &call);
         assert_eq!(old_status, Status::Ok, "{shown}");
     }
 }
@@ -70,14 +70,14 @@ fn script_memory_for_replies_is_capped_by_free_memory() {
     let greedy_script = script_call(
         "local t = {} for i = 1, 110 do t[i] = redis.call('getrange', '{t}page', i, 1e6) end",
     );
-    assert_eq!(host.with_memory(0, &greedy_script), Status::MemoryFull);
-    assert_eq!(host.with_memory(200, &greedy_script), Status::Ok);
+    assert_eq!(host.apply_with_free_mib(0, &greedy_script), Status::MemoryFull);
+    assert_eq!(host.apply_with_free_mib(200, &greedy_script), Status::Ok);
 }
 
 #[test]
 fn full_node_still_pops_large_values() {
     let mut host = host_with_list(ClusterVersion::NEWEST);
-    assert_eq!(host.with_memory(0, &call_of(["LPOP", "{t}list", "6"])), Status::Ok);
+    assert_eq!(host.apply_with_free_mib(0, &call_of(["LPOP", "{t}list", "6"])), Status::Ok);
 }
 
 #[test]
@@ -87,7 +87,8 @@ fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
     let call = call_of([&["HMGET", "{t}hash"], &["f"; 80][..]].concat());
     for (share, is_refused) in [(0, true), (100 << 20, false)] {
         host.machine.set_read_memory_limit(1 << 30, share);
-        let (_, reply) = host.machine.call_with_owner(Some([1; _]), slot(), &call).expect("served");
+        let (_, reply) =
+            host.machine.call_with_chunk_owner(Some([1; _]), slot(), &call).expect("served");
         assert_eq!(reply.starts_with(b"-OOM"), is_refused);
     }
 }

@@ -19,7 +19,7 @@ fn hexpire(count: usize) -> String {
 
 fn host_with_large_field(version: ClusterVersion) -> TestHost {
     let mut host = TestHost::at_version(version);
-    host.machine.set_limits(Limits { work_max: 8_000_000, journal_max: 0, ..Limits::STANDARD });
+    host.machine.set_limits(Limits { work_max: 8_000_000, undo_bytes_max: 0, ..Limits::STANDARD });
     host.call(&["HSET", "{t}h", "f", &"v".repeat(MIB / 2)]);
     host
 }
@@ -29,7 +29,7 @@ fn host_with_large_field(version: ClusterVersion) -> TestHost {
 fn a_repeated_field_replays_as_it_ran_at_version_5() {
     let (mut host, mut seen) = (host_with_large_field(ClusterVersion::FIFTH), Vec::new());
     let peak = peak_mib(|| {
-        let status = host.with_memory(8, &call_of(exec([encode(&hexpire(60))])));
+        let status = host.apply_with_free_mib(8, &call_of(exec([encode(&hexpire(60))])));
         seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
         for count in [300, 60] {
             let reply = host.send(&hexpire(count));
@@ -57,7 +57,7 @@ fn a_field_is_not_copied_once_the_work_is_used_up() {
 #[test]
 fn repeated_hash_field_is_charged_once() {
     let mut host = host_with_large_field(ClusterVersion::NEWEST);
-    assert_eq!(host.with_memory(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
+    assert_eq!(host.apply_with_free_mib(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
     let token = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
     assert_ne!(host.send("VERSION {t}h"), token, "the same deadline is a write too");
@@ -124,11 +124,11 @@ fn a_repeated_set_of_integers_is_unpacked_once() {
 #[test]
 fn events_do_not_repeat_a_long_key_for_each_change() {
     let (mut host, key) = (TestHost::new(), format!("{{t}}{}", "k".repeat(50_000)));
-    host.machine.record_events(Some(u128::MAX));
+    host.machine.set_notification_classes(Some(u128::MAX));
     let bitfield = format!("BITFIELD {key}{}", " INCRBY u8 0 1".repeat(200));
     let peak = peak_mib(|| assert!(host.send(&bitfield).ends_with(":200")));
     assert!(peak < 1, "{peak} MiB");
-    assert_eq!(host.machine.take_events().len(), 2, "`new` and `setbit`");
+    assert_eq!(host.machine.take_notifications().len(), 2, "`new` and `setbit`");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn repeated_stores_to_long_keys_record_each_key_once() {
     assert!(peak < 4, "{peak} MiB");
 }
 
-/// No event-loop turn frees garbage between the commands of a call, or between the calls of a log entry.
+/// Replaced values must be freed within a log entry, because the event loop cannot free them between its commands.
 #[test]
 fn values_that_are_replaced_again_and_again_do_not_pile_up() {
     let members: Vec<_> = (0..1_000).map(|it| format!("{it:04000}")).collect();

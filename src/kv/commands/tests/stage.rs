@@ -22,7 +22,7 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 impl TestHost {
     /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
     fn call_chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
-        self.begin_limited_entry(|_| bytes_max);
+        self.begin_entry_with_limit(|_| bytes_max);
         let answer = self.apply_in_entry(Some(STAGING_OWNER), call_op(call));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
@@ -32,10 +32,10 @@ impl TestHost {
     }
 
     fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
-        self.machine.call_with_owner(Some(STAGING_OWNER), slot(), call).unwrap().1
+        self.machine.call_with_chunk_owner(Some(STAGING_OWNER), slot(), call).unwrap().1
     }
 
-    fn stage(&mut self, body: &[u8]) -> Token {
+    fn upload_in_chunks(&mut self, body: &[u8]) -> Token {
         let opened = self.call_chunked(&Stage::Open(body.len() as u64).to_call());
         let token = Handle::read(&opened).unwrap().token;
         for (number, chunk) in body.chunks(300_000).enumerate() {
@@ -46,7 +46,7 @@ impl TestHost {
     }
 
     fn run_staged(&mut self, call: &[u8], grants: &[u8]) -> Vec<u8> {
-        let token = self.stage(call);
+        let token = self.upload_in_chunks(call);
         self.call_chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
     }
 
@@ -64,7 +64,7 @@ impl TestHost {
 #[test]
 fn a_staged_call_runs_once_also_after_a_restart() {
     let (mut host, value) = (TestHost::new(), random_bytes(2 * VALUE_MAX));
-    let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
+    let token = host.upload_in_chunks(&call_of([&b"APPEND"[..], b"{t}k", &value]));
     assert_eq!((host.send("EXISTS {t}k"), host.machine.key_count()), (":0".to_owned(), 0));
     host.machine = host.machine.clone_via_snapshot(1 << 16);
     let run = Stage::Run(&token, Envelope::default()).to_call();
@@ -95,7 +95,7 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
         let results =
             hosts.iter_mut().zip([end - value.len()..end, 0..call.len()]).map(|(host, body)| {
                 host.send("SET {t}k old EX 100");
-                let token = host.stage(&call[body.clone()]);
+                let token = host.upload_in_chunks(&call[body.clone()]);
                 let envelope =
                     Envelope { before: &call[..body.start], after: &call[body.end..], grants: b"" };
                 let reply = host.call_chunked(&Stage::Run(&token, envelope).to_call());
@@ -114,7 +114,7 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
 fn abandoned_chunks_expire_and_do_not_count_as_keys() {
     let mut host = TestHost::new();
     let before = host.machine.tables().memory();
-    let token = host.stage(&random_bytes(2 * VALUE_MAX));
+    let token = host.upload_in_chunks(&random_bytes(2 * VALUE_MAX));
     host.send("FLUSHSLOT");
     assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
     assert_eq!((host.machine.key_count(), host.machine.once_record_count()), (0, 0));
@@ -130,8 +130,8 @@ fn upload_without_enough_memory_is_rejected_at_open() {
     assert_eq!(host.call_chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
     let too_long = open(LONG_CALL_MAX + 1);
     assert_eq!(host.call_chunked_within(u64::MAX, &too_long), Err(Status::ValueTooLarge));
-    // Staged chunks may use the memory reserve, but the value that they store may not.
-    let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
+    // Uploaded chunks may use reserved memory beyond the limit, but the value that the command stores may not.
+    let token = host.upload_in_chunks(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();
     assert_eq!(host.call_chunked_within(50_000, &run), Err(Status::MemoryFull));
     assert_eq!(host.call_chunked_within(200_000, &run).unwrap(), b"+OK\r\n");
@@ -227,12 +227,12 @@ fn staged_call_is_checked_against_its_permissions() {
     assert_eq!(host.machine.key_count(), 2);
 }
 
-/// Nested staged calls would let a client overflow every replica's stack.
+/// If a call uploaded in chunks could run another such call, a client could overflow every replica's stack.
 #[test]
 fn a_staged_call_cannot_run_another() {
     for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
         let mut host = TestHost::new();
-        let token = host.stage(&call_of(["SET", "{t}k", "v"]));
+        let token = host.upload_in_chunks(&call_of(["SET", "{t}k", "v"]));
         let inner = Stage::Run(&token, Envelope::default()).to_call();
         let reply = host.run_staged(&[call_of(head), inner].concat(), &[]);
         assert!(reply.starts_with(b"-ERR"), "{head:?}: {}", reply.escape_ascii());
@@ -268,7 +268,7 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
 
     let reply = host.call_chunked(&dump);
     assert!(reply.starts_with(b"-ERR the reply"), "released entries replay as they ran");
-    host.machine.raise_version(ClusterVersion::NEWEST);
+    host.machine.raise_cluster_version(ClusterVersion::NEWEST);
     let script = "return redis.call('xrange', '{t}s', '-', '+')";
     assert!(is_whole(host.call_chunked(&call_of(["RUN", "", "", "", script, "0"]))));
 }

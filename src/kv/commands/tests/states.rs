@@ -21,18 +21,20 @@ use std::ops::Range;
 use fastrand::Rng;
 use sunstar_base::resp::{Protocol, convert};
 use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
-use sunstar_generator::{GeneratedCommand, KEYS_MAX, group_commands};
+use sunstar_generator::{GeneratedCommand, KEYS_MAX, state_machine_commands};
 use sunstar_store::encoding::content_hash;
 
 use self::gateway::{CommandForm, Request, Route};
-use self::groups::{AccessFault, KEY_ACCESS_FAULTS, ResourceLimit, Setup, TestGroups, ValuesByKey};
+use self::groups::{
+    AccessFault, KEY_ACCESS_FAULTS, KeySetup, ResourceLimit, TestGroups, ValuesByKey,
+};
 
 /// The number of random attempts within which valid arguments must be found for each command.
 const SAMPLE_ATTEMPTS_MAX: usize = 200;
 
-type KeyStates = [Setup; KEYS_MAX];
+type KeyStates = [KeySetup; KEYS_MAX];
 
-const ALL_POPULATED: KeyStates = [Setup::Populated; KEYS_MAX];
+const ALL_POPULATED: KeyStates = [KeySetup::Populated; KEYS_MAX];
 
 #[test]
 fn standalone_commands_handle_every_key_state() {
@@ -65,10 +67,10 @@ fn per_group_transactions_match_a_single_group() {
             let mut groups = request.set_up_groups(Route::Direct, setups);
             groups.advance_clock();
             let call = request.encode_call(&groups, 0);
-            let reply = trial_runs::run_delegated(&mut groups, call, is_colocated)
+            let reply = trial_runs::run_in_groups_first(&mut groups, call, is_colocated)
                 .expect("nothing is in its way");
-            let seen =
-                setups.map(|setup| if setup == Setup::Expired { Setup::Absent } else { setup });
+            let seen = setups
+                .map(|setup| if setup == KeySetup::Expired { KeySetup::Absent } else { setup });
             assert_eq!(Outcome::new(request, &reply, &groups), run_without_fault(request, seen));
         }
     };
@@ -114,15 +116,17 @@ fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(
     let is_named = |row: &Command| {
         only.as_ref().is_none_or(|all| all.split(',').any(|name| row.is_named(name.as_bytes())))
     };
-    assert!(group_commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
+    assert!(state_machine_commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
     for seed in seeds_from_env() {
-        for row in group_commands().filter(|row| wanted(row) && is_named(row) && form.supports(row))
+        for row in state_machine_commands()
+            .filter(|row| wanted(row) && is_named(row) && form.supports(row))
         {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
                 let case_seed = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
                 let mut random = Rng::with_seed(case_seed);
-                let request = Request::new(valid_sample(row, &mut random), form, &mut random);
+                let request =
+                    Request::new(random_valid_command(row, &mut random), form, &mut random);
                 let _named = PrintOnPanic((seed, &request));
                 test(&request, &mut random);
             };
@@ -133,10 +137,10 @@ fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(
 }
 
 fn check_all_commands(form: CommandForm) {
-    for_each_command(form, check_all_states, |_| true);
+    for_each_command(form, check_all_key_states, |_| true);
 }
 
-fn valid_sample(row: &'static Command, random: &mut Rng) -> GeneratedCommand {
+fn random_valid_command(row: &'static Command, random: &mut Rng) -> GeneratedCommand {
     let mut error = String::new();
     for _ in 0..SAMPLE_ATTEMPTS_MAX {
         let sample = GeneratedCommand::random(row, &groups::key_names(), random);
@@ -155,20 +159,22 @@ fn valid_sample(row: &'static Command, random: &mut Rng) -> GeneratedCommand {
     panic!("{row:?} never succeeds: give it values in generator/values.rs. {error}");
 }
 
-fn check_all_states(request: &Request, random: &mut Rng) {
+fn check_all_key_states(request: &Request, random: &mut Rng) {
     let mut known = BTreeMap::new();
     let mut run_case = |route, setups: KeyStates, fault| {
         let _named = PrintOnPanic((route, setups, fault));
-        let seen = setups.map(|setup| if setup == Setup::Expired { Setup::Absent } else { setup });
+        let seen =
+            setups.map(|setup| if setup == KeySetup::Expired { KeySetup::Absent } else { setup });
         let expected = known.entry(seen).or_insert_with(|| run_without_fault(request, seen));
         assert_eq!(run_with_fault(request, route, setups, fault, expected), *expected);
     };
     let (states, mut routes) = (key_states(request, random), request.routes());
-    if uses_keyspace(request.sample.command) {
+    if is_keyspace_wide(request.sample.command) {
         // Keyspace-wide commands are slow because they visit all slots, so test each key state by only one route.
         run_case(Route::SlotRanges, ALL_POPULATED, None);
         for (setups, fault) in states {
-            let is_short = matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::Work(_))));
+            let is_short =
+                matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::Instructions(_))));
             let route =
                 if is_short { Route::SlotRanges } else { routes[random.usize(..routes.len())] };
             run_case(route, setups, fault);
@@ -187,14 +193,15 @@ fn check_all_states(request: &Request, random: &mut Rng) {
 }
 
 fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<InjectedFault>)> {
-    const UNUSABLE_STATES: [Setup; 3] = [Setup::Absent, Setup::Expired, Setup::OtherType];
+    const UNUSABLE_STATES: [KeySetup; 3] =
+        [KeySetup::Absent, KeySetup::Expired, KeySetup::OtherType];
     let command = request.sample.command;
     // Keyspace-wide commands treat all keys the same, so varying one key is enough.
     let one = random.usize(..KEYS_MAX);
-    let keys = if uses_keyspace(command) { one..one + 1 } else { 0..request.key_count() };
+    let keys = if is_keyspace_wide(command) { one..one + 1 } else { 0..request.key_count() };
     let with =
-        |key, setup| std::array::from_fn(|at| if at == key { setup } else { Setup::Populated });
-    let mut states = vec![([Setup::Absent; KEYS_MAX], None)];
+        |key, setup| std::array::from_fn(|at| if at == key { setup } else { KeySetup::Populated });
+    let mut states = vec![([KeySetup::Absent; KEYS_MAX], None)];
     let mut faults = ResourceLimit::random_variants(random).map(InjectedFault::LowLimit).to_vec();
     for key in keys.clone() {
         states.extend(UNUSABLE_STATES.map(|setup| (with(key, setup), None)));
@@ -203,12 +210,12 @@ fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Inj
         );
     }
     for fault in faults {
-        let setup = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(Setup::Populated);
+        let setup = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(KeySetup::Populated);
         states.push((with(random.usize(keys.clone()), setup), Some(fault)));
     }
     states.retain(|(setups, fault)| match command.id {
         // As in Redis, `DBSIZE` counts keys that have expired but are not removed yet.
-        Id::DBSIZE => !setups.contains(&Setup::Expired),
+        Id::DBSIZE => !setups.contains(&KeySetup::Expired),
         // As in Redis, a bit offset beyond the string size limit is an ordinary error, which rolls back no other command.
         Id::Bitmap(_) => {
             !matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::StringBytes(_))))
@@ -220,10 +227,10 @@ fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Inj
 
 fn run_without_fault(request: &Request, setups: KeyStates) -> Outcome {
     let mut groups = request.set_up_groups(Route::Direct, setups);
-    let before = groups.named_keys();
+    let before = groups.existing_test_keys();
     let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
     if request.is_error(&reply) || request.sample.command.is_read() {
-        assert_eq!(groups.named_keys(), before, "an error or a read has changed a key");
+        assert_eq!(groups.existing_test_keys(), before, "an error or a read has changed a key");
     }
     Outcome::new(request, &reply, &groups)
 }
@@ -254,7 +261,7 @@ fn run_with_fault(
         if matches!(access_fault, AccessFault::Locked | AccessFault::PipelineLock) {
             let name = (groups::KEYS[key].to_owned(), 0);
             let has_no_keys =
-                request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
+                request.sample.key_count == 0 && !is_keyspace_wide(request.sample.command);
             assert!(may_pass || has_no_keys, "it has used a key that is locked");
             let keys = groups.keys();
             assert_eq!(keys.get(&name), keys_before.get(&name), "a locked key has changed");
@@ -313,6 +320,6 @@ fn normalize(request: &Request, reply: &[u8]) -> Vec<String> {
     lines
 }
 
-fn uses_keyspace(row: &'static Command) -> bool {
+fn is_keyspace_wide(row: &'static Command) -> bool {
     row.keys.is_empty() && row.categories().contains(Categories::KEYSPACE)
 }

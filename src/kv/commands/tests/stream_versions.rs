@@ -1,7 +1,7 @@
 //! Tests that the stream encodings of cluster versions 5 and 6 give the same replies, also when mixed.
 
 use fastrand::Rng;
-use sunstar_store::effects::Event;
+use sunstar_store::effects::PubSubEvent;
 use sunstar_store::transfer::Piece;
 
 use super::*;
@@ -55,9 +55,9 @@ fn random_command(random: &mut Rng, last: &mut u64) -> String {
     }
 }
 
-fn reply_and_events(host: &mut TestHost, command: &str) -> (String, Vec<Event>) {
+fn reply_and_events(host: &mut TestHost, command: &str) -> (String, Vec<PubSubEvent>) {
     host.now_ms += 1;
-    (host.send(command), host.machine.take_events())
+    (host.send(command), host.machine.take_notifications())
 }
 
 /// Creates a stream with a group. If `is_raised`, the cluster version is raised midway, so both encodings occur.
@@ -67,7 +67,7 @@ fn host_with_mixed_stream(is_raised: bool) -> TestHost {
     host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     for round in 0..600 {
         if round == 300 && is_raised {
-            host.machine.raise_version(ClusterVersion::SIXTH);
+            host.machine.raise_cluster_version(ClusterVersion::SIXTH);
         }
         reply_and_events(&mut host, &random_command(random, &mut last));
     }
@@ -81,13 +81,13 @@ fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
         let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(TestHost::at_version);
         for round in 0..5_000 {
             if round == raised_at {
-                new.machine.raise_version(ClusterVersion::SIXTH);
+                new.machine.raise_cluster_version(ClusterVersion::SIXTH);
             }
             if round % 1_000 == 0 {
                 new.check_invariants();
                 new = new.clone_via_snapshot();
                 for host in [&mut old, &mut new] {
-                    host.machine.record_events(Some(u128::MAX));
+                    host.machine.set_notification_classes(Some(u128::MAX));
                     reply_and_events(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");
                 }
                 assert_eq!(old.dump("{t}s"), new.dump("{t}s"), "seed {seed}");
@@ -118,7 +118,7 @@ fn version_5_state_and_work_costs_are_unchanged() {
     assert_eq!(found, [3_489_405_607_732_431_469, 12_687, 56_005, 57_817, 574_321_629_067_108_509]);
 }
 
-/// Replicas of two releases execute the same entries, so faster code must keep these numbers.
+/// Replicas of different releases apply the same log, so optimizations must not change the expected values below.
 #[test]
 fn version_6_replies_state_and_work_costs_are_unchanged() {
     let (mut host, mut last, mut sum) = (TestHost::at_version(ClusterVersion::SIXTH), 0, 0);
@@ -152,7 +152,7 @@ fn only_chunks_with_new_encodings_require_version_6() {
         |host: &TestHost| Piece::parse(&host.backup_chunk()).unwrap().min_cluster_version();
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
         let mut host = host_with_mixed_stream(false);
-        host.machine.raise_version(ClusterVersion::SIXTH);
+        host.machine.raise_cluster_version(ClusterVersion::SIXTH);
         assert_eq!(version_of(&host), ClusterVersion::FIFTH);
         host.send(command);
         assert_eq!(version_of(&host), ClusterVersion::SIXTH, "{command}");

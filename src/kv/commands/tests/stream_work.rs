@@ -132,6 +132,7 @@ fn xadd_allocates_no_new_undo_log() {
         allocation_counter::measure(|| run_repeatedly(&mut host, 1_000, &command)).count_total
     });
     println!("{adding} and {refused} allocations");
-    // The entry, the old header and the longer reply take four allocations. A new undo log would take two more.
+    // Each `XADD` allocates four times, for its entry, the old stream header and the longer reply. Creating a new undo
+    // log each time would add two more.
     assert!(adding < refused + 5_000);
 }

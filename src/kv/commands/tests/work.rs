@@ -35,7 +35,7 @@ fn unpacking_a_set_of_integers_is_charged_alike_on_the_replica_that_records_even
         host.send(&format!("SADD {{t}}set {}", i64::MAX - member));
     }
     let mut replica = host.clone_via_snapshot();
-    replica.machine.record_events(Some(u128::MAX));
+    replica.machine.set_notification_classes(Some(u128::MAX));
     for command in ["XADD {t}set * f v", "SCARD {t}set"] {
         let [one, other] =
             [&mut host, &mut replica].map(|it| (it.send(command), sunstar_meter::used()));

@@ -34,13 +34,13 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let (watched, _) = watched.as_chunks::<2>();
     if space.scope.is_across && space.remote_calls.is_none() {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
-        calls.try_for_each(|args| Call::resolve(space, &args).check_keys_served(space))?;
+        calls.try_for_each(|args| Call::from_args(space, &args).check_keys_served(space))?;
     }
     let (mut unchanged, mut local_keys) = (true, Vec::new());
     for pair @ [key, token] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
-            Err(failure) if space.remote_calls.is_none() || failure.is_limit() => {
+            Err(failure) if space.remote_calls.is_none() || failure.is_limit_error() => {
                 return Err(failure);
             }
             Err(_) => split::is_watched_key_unchanged(space, key, token)?,
@@ -70,7 +70,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
                 }
                 return Err(Failure::Locked);
             }
-            Err(failure) if failure.is_limit() && space.is_undoable() => {
+            Err(failure) if failure.is_limit_error() && space.rolls_back_on_limit() => {
                 return Err(failure.with_message(transaction_discarded));
             }
             Err(failure) => {
@@ -78,7 +78,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
                 reply.error(failure.message());
             }
         }
-        if space.is_undoable() {
+        if space.rolls_back_on_limit() {
             atomicity::check_reply_limits(space, reply)
                 .map_err(|it| it.with_message(transaction_discarded))?;
         }
@@ -87,12 +87,12 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
-    if !space.is_undoable() && reply.len() > LEGACY_REPLY_BYTES_MAX {
+    if !space.rolls_back_on_limit() && reply.len() > LEGACY_REPLY_BYTES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
         return Err(static_error(text));
     }
     let args = arguments_of(call).ok_or(MALFORMED)?;
-    let call = Call::resolve(space, &args);
+    let call = Call::from_args(space, &args);
     let is_forbidden = match call.id() {
         Some(id) => matches!(
             id,

@@ -50,7 +50,7 @@ const TOKEN_SKEW_MAX_MS: u64 = TOKEN_TTL_MS;
 /// The maximum number of replies cached per token and slot.
 const CACHED_REPLIES_MAX: usize = 128;
 
-/// The maximum total size of the replies cached per token and slot.
+/// The maximum total size of the replies cached for retries, per `ONCE` session and slot.
 const REPLIES_MAX: usize = 64 << 10;
 
 const RECORDS_PER_SLOT_MAX: u64 = 16_384;
@@ -71,7 +71,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let &[_, _, token, sequence, ref call @ ..] = args.all else {
         return Err(wrong_arity(args[0]));
     };
-    let call = Call::resolve(space, call);
+    let call = Call::from_args(space, call);
     let is_polled = (space.may_cross_groups || space.remote_calls.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
@@ -80,7 +80,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Err(static_error("ERR Command not allowed inside ONCE"));
     }
     let ends = token_expiry(space, token)?;
-    let mut record = SessionRecord::load(space, token);
+    let mut record = SessionReplyCache::load(space, token);
     if record.is_closed {
         return Err(SESSION_CLOSED);
     }
@@ -91,13 +91,13 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if sequence <= record.sequence_floor {
         return Err(static_error(SEQUENCE_FORGOTTEN));
     }
-    check_record_limit(space, token)?;
+    check_sessions_per_slot(space, token)?;
     let start = reply.len();
     if let Err(failure) = call.run(space, reply) {
         let crosses_groups = space.may_cross_groups && matches!(failure, Failure::SlotNotServed);
         if crosses_groups
             || matches!(failure, Failure::WouldBlock(_))
-            || failure.is_limit() && space.is_undoable()
+            || failure.is_limit_error() && space.rolls_back_on_limit()
         {
             return Err(failure);
         }
@@ -130,8 +130,8 @@ pub(crate) fn store_reply(
     space: &mut Keyspace<'_>,
     [token, sequence, response]: [&[u8]; 3],
 ) -> Outcome {
-    let (ends, mut record) = (token_expiry(space, token)?, SessionRecord::load(space, token));
-    check_record_limit(space, token)?;
+    let (ends, mut record) = (token_expiry(space, token)?, SessionReplyCache::load(space, token));
+    check_sessions_per_slot(space, token)?;
     record.insert(number::parse_u64(sequence).ok_or(NOT_AN_INTEGER)?, response);
     space.put_record(token, &record.encode(), ends);
     Ok(())
@@ -167,15 +167,15 @@ fn open_session(space: &Keyspace<'_>, reply: &mut Reply) {
 
 fn close_session(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let ends = token_expiry(space, token)?;
-    check_record_limit(space, token)?;
-    let closed = SessionRecord { is_closed: true, ..SessionRecord::default() };
+    check_sessions_per_slot(space, token)?;
+    let closed = SessionReplyCache { is_closed: true, ..SessionReplyCache::default() };
     space.put_record(token, &closed.encode(), ends);
     reply.ok();
     Ok(())
 }
 
 fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
-    let (ends, record) = (token_expiry(space, token)?, SessionRecord::load(space, token));
+    let (ends, record) = (token_expiry(space, token)?, SessionReplyCache::load(space, token));
     let state = match (record.is_closed, space.record(token)) {
         (true, _) => "closed",
         (false, Some(_)) => "open",
@@ -196,11 +196,11 @@ fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-/// Returns whether `ONCE` would reply without executing a command under this sequence.
-pub(crate) fn skips_execution(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
+/// Returns whether `ONCE` would skip its command, because the session is invalid or `sequence` is invalid or not new.
+pub(crate) fn would_skip_command(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
     number::parse_u64(sequence).filter(|_| token_expiry(space, token).is_ok()).is_none_or(
         |sequence| {
-            let record = SessionRecord::load(space, token);
+            let record = SessionReplyCache::load(space, token);
             record.is_closed
                 || sequence <= record.sequence_floor
                 || record.replies.iter().any(|it| it.0 == sequence)
@@ -210,7 +210,7 @@ pub(crate) fn skips_execution(space: &Keyspace<'_>, token: &[u8], sequence: &[u8
 
 /// Returns whether untrusted bytes are a valid `ONCE` record.
 pub(crate) fn is_valid_record(bytes: &[u8]) -> bool {
-    SessionRecord::decode(bytes).is_ok()
+    SessionReplyCache::decode(bytes).is_ok()
 }
 
 /// Returns a token's expiry time. Fails if the token is invalid or has expired.
@@ -231,8 +231,8 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
     if ends <= now { Err(SESSION_EXPIRED) } else { Ok(ends) }
 }
 
-/// Fails if `token` needs a new record and the slot already has `RECORDS_PER_SLOT_MAX`.
-fn check_record_limit(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
+/// Fails if the `ONCE` session `token` is new to the slot, and the slot already has `RECORDS_PER_SLOT_MAX` records.
+fn check_sessions_per_slot(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     let (sums, _) = space.tables().slot_totals(space.slot);
     if u64::from(sums.record_count - sums.transient_count) >= RECORDS_PER_SLOT_MAX
         && space.record(token).is_none()
@@ -244,16 +244,16 @@ fn check_record_limit(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
 
 /// The cached replies of one `ONCE` session in one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct SessionRecord {
+struct SessionReplyCache {
     /// The session was closed, so nothing is executed for it any more.
     is_closed: bool,
-    /// The sequence number at or below which commands are no longer executed.
+    /// The highest sequence number whose cached reply was evicted. Commands at or below it are no longer executed.
     sequence_floor: u64,
     /// The executed sequence numbers in ascending order, each with its original reply.
     replies: Vec<(u64, Vec<u8>)>,
 }
 
-impl SessionRecord {
+impl SessionReplyCache {
     fn load(space: &Keyspace<'_>, token: &[u8]) -> Self {
         let Some(entry) = space.record(token) else { return Self::default() };
         Self::decode(entry.value()).expect("a record is as it was written")
@@ -301,16 +301,16 @@ mod tests {
 
     #[test]
     fn records_are_bounded_and_round_trip() {
-        let mut record = SessionRecord::default();
+        let mut record = SessionReplyCache::default();
         for sequence in (1..=200).filter(|at| *at != 75).chain([50, 75]) {
             if sequence > record.sequence_floor {
                 record.insert(sequence, b":1\r\n");
             }
         }
         assert_eq!((record.replies.len(), record.sequence_floor), (CACHED_REPLIES_MAX, 72));
-        // The out-of-order sequence 75 was still above the floor, so it was cached and evicted the lowest one.
+        // Sequence number 75 arrived late but above `sequence_floor`, so its reply was cached and evicted the lowest.
         assert!(record.replies.iter().all(|(sequence, _)| *sequence > record.sequence_floor));
-        assert_eq!(SessionRecord::decode(&record.encode()), Ok(record.clone()));
+        assert_eq!(SessionReplyCache::decode(&record.encode()), Ok(record.clone()));
         record.insert(300, &vec![b'x'; REPLIES_MAX]);
         assert_eq!((record.replies.len(), record.sequence_floor), (1, 200));
     }

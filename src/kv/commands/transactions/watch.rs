@@ -22,7 +22,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
 /// The version token of a key that was changed in the same log entry that watches it. It never matches.
-const INVALID_TOKEN: &str = "-";
+const NEVER_MATCHING_VERSION: &str = "-";
 
 /// The version token of a missing key in cluster version 1.
 const LEGACY_ABSENT_TOKEN: &[u8] = b"0";
@@ -37,7 +37,7 @@ pub(crate) fn reply_key_versions(
 ) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        let version = version_of(space, key);
+        let version = key_version(space, key);
         if space.has_watch_marks() {
             let token = version.and_then(|_| version_token(space, key));
             reply.maybe_bulk(token.as_deref().map(str::as_bytes));
@@ -54,12 +54,12 @@ pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     for key in &args[1..] {
         // Versions are per log entry, so if the key has already changed in this entry, a further change would be
         // undetectable.
-        let is_changing = version_of(space, key) == Some(space.tables().context().version);
+        let is_changing = key_version(space, key) == Some(space.tables().context().version);
         if !space.contains(key) {
             space.mark_watched(key);
         }
         let token = version_token(space, key).filter(|_| !is_changing);
-        reply.bulk(token.as_deref().unwrap_or(INVALID_TOKEN).as_bytes());
+        reply.bulk(token.as_deref().unwrap_or(NEVER_MATCHING_VERSION).as_bytes());
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 
 /// Releases a client's reference to the `WATCH` mark of a missing key. `response` is the client's version token.
 pub(super) fn release_watch(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) {
-    space.in_database(token_database(response), |space| {
+    space.in_database(database_of_token(response), |space| {
         if !space.contains(key)
             && version_token(space, key).is_some_and(|token| token.as_bytes() == response)
         {
@@ -96,11 +96,12 @@ pub(crate) fn is_unchanged(
 ) -> Result<bool, Failure> {
     // A token for a missing key from before the upgrade is compared by the rules of cluster version 1.
     if space.has_watch_marks() && response != LEGACY_ABSENT_TOKEN {
-        let token = space.in_database(token_database(response), |space| version_token(space, key));
+        let token =
+            space.in_database(database_of_token(response), |space| version_token(space, key));
         return Ok(token.is_some_and(|token| token.as_bytes() == response));
     }
     let response = number::parse_u64(response).ok_or(NOT_AN_INTEGER)?;
-    Ok(response == version_of(space, key).unwrap_or(0))
+    Ok(response == key_version(space, key).unwrap_or(0))
 }
 
 fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
@@ -119,12 +120,12 @@ fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
     Some(format!("{prefix}{version}.{command_position}"))
 }
 
-fn token_database(token: &[u8]) -> u8 {
+fn database_of_token(token: &[u8]) -> u8 {
     let end = token.iter().position(|&byte| byte == b':');
     end.and_then(|end| database_of(&token[..end]).ok()).unwrap_or(0)
 }
 
-fn version_of(space: &Keyspace<'_>, key: &[u8]) -> Option<u64> {
+fn key_version(space: &Keyspace<'_>, key: &[u8]) -> Option<u64> {
     space.entry(key).map(|entry| entry.meta().version)
 }
 

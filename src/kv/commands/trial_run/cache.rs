@@ -43,8 +43,8 @@ struct CacheEntry {
     used_at: Time,
     /// The round trips spent on the key's commands since the gateway last had a copy.
     round_trips: u64,
-    /// The number of wasted copies of the key, minus the number of cache hits.
-    wasted_copies: u32,
+    /// How often the gateway downloaded the key in vain (the copy went stale or was not cacheable), minus cache hits.
+    unused_copy_count: u32,
     cached_values: Option<CachedValues>,
 }
 
@@ -74,15 +74,16 @@ impl KeyCopyCache {
         self.0.borrow().by_key.get(key).is_some_and(|record| record.cached_values.is_some())
     }
 
-    /// Returns the round trips that earlier runs spent on `key`, halved per wasted copy; 0 if `cost` bytes would not fit.
-    pub(super) fn earlier_round_trips(&self, key: &[u8], cost: u64, at: ResumeContext) -> u64 {
+    /// Returns the round trips that earlier trial runs spent on `key`, halved for each time that it was downloaded in
+    /// vain. Returns 0 if its `cost` in bytes would not fit the cache.
+    pub(super) fn past_round_trips_for_key(&self, key: &[u8], cost: u64, at: ResumeContext) -> u64 {
         let records = self.0.borrow();
         let record = records.by_key.get(key).filter(|_| records.fits(to_usize(cost), at));
-        record.map_or(0, |it| it.round_trips.unbounded_shr(it.wasted_copies))
+        record.map_or(0, |it| it.round_trips.unbounded_shr(it.unused_copy_count))
     }
 
     /// Returns the cached copy of `key` if `is_current` accepts its content hash. Otherwise drops the copy.
-    pub(super) fn get_valid(
+    pub(super) fn get_if_current(
         &self,
         key: &[u8],
         is_current: impl FnOnce(u64) -> bool,
@@ -90,17 +91,17 @@ impl KeyCopyCache {
         let CacheEntries { by_key, bytes } = &mut *self.0.borrow_mut();
         let record = by_key.get_mut(key)?;
         if is_current(record.cached_values.as_ref()?.hash) {
-            record.wasted_copies = record.wasted_copies.saturating_sub(1);
+            record.unused_copy_count = record.unused_copy_count.saturating_sub(1);
         } else {
             *bytes -= record.cached_values.take()?.bytes();
-            record.wasted_copies = record.wasted_copies.saturating_add(1);
+            record.unused_copy_count = record.unused_copy_count.saturating_add(1);
         }
         record.cached_values.clone()
     }
 
-    /// Records the round trips that a run spent on a key that it did not fetch.
+    /// Records the round trips that a trial run spent on running a key's commands remotely instead of downloading it.
     pub(super) fn add_round_trips(&self, key: &[u8], rounds: u64, at: ResumeContext) {
-        self.update(key, at, |record| record.round_trips += rounds);
+        self.update_entry(key, at, |record| record.round_trips += rounds);
     }
 
     /// Caches a key's values at the end of a run. Only large collections are cached: the hash of strings and packed
@@ -108,14 +109,15 @@ impl KeyCopyCache {
     pub(super) fn insert(&self, key: &[u8], values: CachedValues, at: ResumeContext) {
         let is_cacheable = !values.entries.is_empty()
             && values.entries.iter().all(|(_, entry)| entry.large_collection_len().is_some());
-        self.update(key, at, |record| {
-            record.wasted_copies = record.wasted_copies.saturating_add(u32::from(!is_cacheable));
+        self.update_entry(key, at, |record| {
+            record.unused_copy_count =
+                record.unused_copy_count.saturating_add(u32::from(!is_cacheable));
             (record.round_trips, record.cached_values) = (0, is_cacheable.then_some(values));
         });
     }
 
-    /// Changes a key's record, and drops it if it does not fit.
-    fn update(&self, key: &[u8], at: ResumeContext, change: impl FnOnce(&mut CacheEntry)) {
+    /// Applies `change` to a key's cache entry, and drops the entry if it no longer fits the cache.
+    fn update_entry(&self, key: &[u8], at: ResumeContext, change: impl FnOnce(&mut CacheEntry)) {
         let mut records = self.0.borrow_mut();
         let earlier = records.by_key.remove(key).inspect(|it| records.bytes -= it.bytes(key));
         let mut record = CacheEntry { used_at: at.now, ..earlier.unwrap_or_default() };

@@ -18,7 +18,7 @@ pub struct TrialRunConfig {
     pub string_bytes_max: usize,
     /// The size limit of one request to a group, in bytes.
     pub call_bytes_max: usize,
-    /// The rules of the active cluster version. Groups may not support requests introduced by later versions.
+    /// The features of the active cluster version. Groups may not support requests introduced by later versions.
     pub rules: Rules,
     /// The cache of key copies from earlier trial runs on this core.
     pub cache: KeyCopyCache,

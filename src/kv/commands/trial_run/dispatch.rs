@@ -4,10 +4,10 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
-use super::format::{CACHE_REPLY_CALL, GET_REPLY, QUERY_CHECK_WATCH, Response};
+use super::format::{CACHE_REPLY_CALL, QUERY_CACHED_REPLY, QUERY_CHECK_WATCH, Response};
 use super::key_scan::KeyScanState;
 use super::multi_slot::run_multi_slot;
-use super::participants::{Queries, ReadView, encode_query, push_query};
+use super::participants::{Queries, ReadSource, encode_query, push_query};
 use super::pushed_keys::PushedKeys;
 use super::run::Trial;
 use crate::calls::arguments::split_exec_args;
@@ -25,13 +25,13 @@ pub(super) struct TrialRunState {
     pub(super) run: Trial,
     pub(super) scan_state: KeyScanState,
     pub(super) pushed_keys: PushedKeys,
-    /// The calls that the primary slot runs at commit, each encoded as a length-prefixed argument.
-    pub(super) commit_calls: Vec<u8>,
+    /// The length-prefixed commands, such as `PUBLISH`, that the primary slot runs when the transaction commits.
+    pub(super) calls_at_commit: Vec<u8>,
 }
 
 pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
-        // Without run state, the keyspace is an empty one that is used only to validate a command's syntax.
+        // Without `trial_run_state`, this is an empty keyspace that serves only to check a command's syntax.
         _ if space.trial_run_state.is_none() || !args.command.arity_ok(args.len()) => {
             run_command(space, args, reply)
         }
@@ -40,20 +40,20 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_ONCE => run_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
             notifications::publish(space, args, reply)?;
-            with_run_state(space, |state, _| {
-                push_argument(&mut state.commit_calls, &call_of(args.all));
-                state.run.check_memory(3 * state.commit_calls.len())
+            with_trial_state(space, |state, _| {
+                push_argument(&mut state.calls_at_commit, &call_of(args.all));
+                state.run.check_memory(3 * state.calls_at_commit.len())
             })
         }
         Id::CALL_KEYSPACE => {
             let (all, command) = (&args.all[1..], Command::named(args[1]));
             let command = command.filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
             let inner = Args { command, all };
-            with_run_state(space, |it, space| {
+            with_trial_state(space, |it, space| {
                 it.scan_state.run(&mut it.run, space, args, inner, reply)
             })
         }
-        id if keyspace::handler(id).is_some() => with_run_state(space, |it, space| {
+        id if keyspace::handler(id).is_some() => with_trial_state(space, |it, space| {
             it.scan_state.run(&mut it.run, space, args, args, reply)
         }),
         _ if args.keys().next().is_none() => run_command(space, args, reply),
@@ -61,7 +61,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     }
 }
 
-fn with_run_state<T>(
+fn with_trial_state<T>(
     space: &mut Keyspace<'_>,
     work: impl FnOnce(&mut TrialRunState, &Keyspace<'_>) -> T,
 ) -> T {
@@ -75,7 +75,7 @@ fn with_run_state<T>(
 
 /// Runs a script, tracking its running time for `SCRIPT KILL`.
 fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let link = with_run_state(space, |state, _| state.run.groups.link.clone());
+    let link = with_trial_state(space, |state, _| state.run.groups.link.clone());
     link.0.borrow_mut().script_time = Some(Micros(0));
     let outcome = scripts::run_script(space, args, reply);
     link.0.borrow_mut().script_time = None;
@@ -88,9 +88,9 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let is_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
         && !is_nonlocal_sort(space, args);
     let split_handler = per_slot_handler(args.id()).filter(|_| !is_one_slot);
-    with_run_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
+    with_trial_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
         run.reply_bytes = run.reply_bytes.max(start);
-        scan_state.prefetch_listed(run, &keys)?;
+        scan_state.prefetch_listed_keys(run, &keys)?;
         pushed_keys.track(run, args, is_one_slot)?;
         if is_one_slot {
             let response = run.execute(space.scope.database, args);
@@ -103,12 +103,13 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         run_multi_slot(run, space, args, reply)
     })?;
     if let Some(handler) = split_handler {
-        // Marking every split command as a move is safe: only pushes and `SADD` are affected, and only moves produce them.
-        with_run_state(space, |TrialRunState { run, .. }, _| {
+        // Any command that is split by slot can be flagged as moving an element: the flag affects only pushes and
+        // `SADD`, which only commands such as `LMOVE` and `SMOVE` produce.
+        with_trial_state(space, |TrialRunState { run, .. }, _| {
             run.is_moving_element = run.groups.config.rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
-        with_run_state(space, |state, _| state.run.is_moving_element = false);
+        with_trial_state(space, |state, _| state.run.is_moving_element = false);
         outcome?;
     }
     if reply.len() == start {
@@ -121,7 +122,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (watched, queued) = split_exec_args(&args.all[1..]).ok_or(MALFORMED)?;
     let mut watched = watched.to_vec();
-    let is_unchanged = with_run_state(space, |TrialRunState { run, .. }, _| {
+    let is_unchanged = with_trial_state(space, |TrialRunState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
         groups.link.0.borrow_mut().is_transaction = true;
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
@@ -129,7 +130,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             let slot_queries = queries.entry(groups.slot_of(key)).or_default();
             push_query(slot_queries, &[QUERY_CHECK_WATCH, key, token]);
         }
-        let replies = groups.query(ReadView::Committed, queries)?.into_iter().flat_map(|it| it.1);
+        let replies = groups.query(ReadSource::Committed, queries)?.into_iter().flat_map(|it| it.1);
         for ([key, token], response) in watched.iter().zip(replies) {
             let is_same = response? == [1];
             let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
@@ -147,12 +148,13 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     exec::exec(space, Args { all, ..args }, reply)
 }
 
-/// Runs `ONCE`. Its record is in the primary slot, which checks it once more at the commit.
+/// Runs a `ONCE` command unless its reply is already cached. The primary slot checks its cache again at commit.
 fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
-    let remembered = with_run_state(space, |TrialRunState { run, .. }, _| -> Response {
-        let queries = [(run.groups.slot_of(key), encode_query(&[GET_REPLY, key, token, sequence]))];
-        let mut replies = run.groups.query(ReadView::Committed, queries.into())?;
+    let remembered = with_trial_state(space, |TrialRunState { run, .. }, _| -> Response {
+        let queries =
+            [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
+        let mut replies = run.groups.query(ReadSource::Committed, queries.into())?;
         replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
     })?;
     if !remembered.is_empty() {
@@ -163,6 +165,6 @@ fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let outcome = space.call(call, reply);
     reply.catch_error(start, outcome)?;
     let call = call_of([CACHE_REPLY_CALL, token, sequence, &once::cacheable_reply(reply, start)]);
-    with_run_state(space, |state, _| push_argument(&mut state.commit_calls, &call));
+    with_trial_state(space, |state, _| push_argument(&mut state.calls_at_commit, &call));
     Ok(())
 }

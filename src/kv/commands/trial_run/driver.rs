@@ -33,7 +33,7 @@ const LOCK_FREE_ATTEMPTS: u32 = 2;
 /// The number of attempts after which a trial run locks all slots, and so must succeed. Each attempt keeps earlier locks.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// The cap on the script running time counted per round trip. Any excess is spent waiting for a lock or a group.
+/// The most time per round trip that counts as a script's running time. More means waiting for a lock or a group.
 const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
 const TOO_MANY_CONFLICTS: Failure =
@@ -44,7 +44,7 @@ pub struct TrialRun {
     /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
     task: Option<Task<()>>,
     input: Option<(Vec<u8>, TrialRunConfig)>,
-    link: GatewayLink,
+    gateway_link: GatewayLink,
     is_abandoned: bool,
 }
 
@@ -53,26 +53,26 @@ struct RunInput<'a> {
     args: Vec<&'a [u8]>,
     script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// The keys that the call names, and those that the last run has used.
-    keys: Vec<Vec<u8>>,
+    known_keys: Vec<Vec<u8>>,
 }
 
 impl TrialRun {
-    /// Creates a trial run without starting it. `call` may begin with `SOURCES`.
+    /// Creates a trial run of the encoded `call` without starting it. `call` may begin with a list of script sources.
     pub fn new(call: Vec<u8>, config: TrialRunConfig) -> Self {
         let input = Some((call, config));
-        Self { task: None, input, link: GatewayLink::default(), is_abandoned: false }
+        Self { task: None, input, gateway_link: GatewayLink::default(), is_abandoned: false }
     }
 
     /// Resumes the run with the responses to its last request, until it makes another request or its time slice ends.
     pub fn resume(&mut self, responses: SlotPayloads, context: ResumeContext) -> Cue {
-        let mut mailbox = self.link.0.borrow_mut();
-        let round = context.now.since(mailbox.context.now).min(ROUND_TRIP_TIME_MAX);
+        let mut mailbox = self.gateway_link.0.borrow_mut();
+        let round = context.now.since(mailbox.resume_context.now).min(ROUND_TRIP_TIME_MAX);
         mailbox.script_time = mailbox.script_time.map(|time| Micros(time.0 + round.0));
-        (mailbox.responses, mailbox.context) = (responses, context);
+        (mailbox.responses, mailbox.resume_context) = (responses, context);
         mailbox.memory_max = mailbox.memory_bytes.saturating_add(context.free_bytes);
         drop(mailbox);
-        meter::begin_slice(Limits::STANDARD.slice_work);
-        let (link, start) = (self.link.clone(), self.input.take());
+        meter::begin_time_slice(Limits::STANDARD.time_slice_work);
+        let (link, start) = (self.gateway_link.clone(), self.input.take());
         let progress = match (self.task.take(), start) {
             (Some(task), _) => task.resume(),
             (_, Some((call, config))) => Task::start(move || retry_loop(&call, &config, &link)),
@@ -82,22 +82,22 @@ impl TrialRun {
         meter::begin_call(u64::MAX);
         let Progress::Suspended(task) = progress else { return Cue::Done };
         self.task = Some(task);
-        self.link.0.borrow_mut().request.take().unwrap_or(Cue::Pause)
+        self.gateway_link.0.borrow_mut().request.take().unwrap_or(Cue::Pause)
     }
 
     /// Returns the running time of the current script; `None` if no script is running.
     pub fn script_time(&self) -> Option<Micros> {
-        self.link.0.borrow().script_time
+        self.gateway_link.0.borrow().script_time
     }
 
     /// Returns whether this run combines the calls of several clients.
     pub fn has_multiple_clients(&self) -> bool {
-        self.link.0.borrow().has_multiple_clients
+        self.gateway_link.0.borrow().has_multiple_clients
     }
 
     /// Aborts the run with `error` as its reply. The caller must not resume it again, so nothing is committed.
     pub fn abandon(&mut self, error: &str) {
-        let mut mailbox = self.link.0.borrow_mut();
+        let mut mailbox = self.gateway_link.0.borrow_mut();
         let error =
             if mailbox.is_transaction { transaction_discarded(error) } else { error.to_owned() };
         (mailbox.reply, mailbox.script_activity) = (Some(Err(error)), Vec::new());
@@ -111,17 +111,17 @@ impl TrialRun {
 
     /// Returns whether the last attempt exceeded a limit.
     pub fn has_failed(&self) -> bool {
-        matches!(self.link.0.borrow().reply, Some(Err(_)))
+        matches!(self.gateway_link.0.borrow().reply, Some(Err(_)))
     }
 
     /// Returns the run's approximate memory use in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.link.0.borrow().memory_bytes
+        self.gateway_link.0.borrow().memory_bytes
     }
 
-    /// Ends the run. The first call returns the bodies of the `ASK` requests that free its scratch copies.
-    pub fn release(&mut self, has_committed: bool) -> SlotPayloads {
-        let mut leases = self.link.leases();
+    /// Ends the trial run. Returns, the first time only, the requests that make slots free its temporary key copies.
+    pub fn release_key_copies(&mut self, has_committed: bool) -> SlotPayloads {
+        let mut leases = self.gateway_link.key_copy_leases();
         if has_committed {
             leases.end_commit_plan_leases();
         }
@@ -129,9 +129,9 @@ impl TrialRun {
     }
 
     /// Returns the final reply, once the run is done or committed; an error means that it had no effect. Appends the
-    /// scripts' activity records to `activity`.
+    /// scripts' command counts, `MONITOR` lines and ACL denials to `activity`.
     pub fn into_reply(self, activity: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
-        let mut mailbox = self.link.0.borrow_mut();
+        let mut mailbox = self.gateway_link.0.borrow_mut();
         activity.append(&mut mailbox.script_activity);
         mailbox.reply.take()
     }
@@ -139,7 +139,7 @@ impl TrialRun {
 
 impl Drop for TrialRun {
     fn drop(&mut self) {
-        self.link.0.borrow_mut().is_cancelled = true;
+        self.gateway_link.0.borrow_mut().is_cancelled = true;
         self.task = None;
         meter::begin_call(u64::MAX);
     }
@@ -151,16 +151,19 @@ impl fmt::Debug for TrialRun {
     }
 }
 
-/// Retries a call until an attempt passes validation, or until it is cancelled.
+/// Reruns a script or transaction at the gateway until its keys have not changed meanwhile, or it is cancelled.
 fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
     let (list, call) = sources::split(call).unwrap_or((&[], call));
     let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
-    let mut script =
-        RunInput { args: arguments_of(call).unwrap_or_default(), script_sources, keys: Vec::new() };
+    let mut script = RunInput {
+        args: arguments_of(call).unwrap_or_default(),
+        script_sources,
+        known_keys: Vec::new(),
+    };
     link.0.borrow_mut().has_multiple_clients =
-        matches!(Envelope::read(&script.args), Some(Envelope::SharedCalls(_)));
+        matches!(Envelope::read(&script.args), Some(Envelope::MultiClientCalls(_)));
     visit_keys(&script.args, &mut |key| {
-        script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
+        script.known_keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
     });
     for number in 0..=ATTEMPTS_MAX {
         if number == ATTEMPTS_MAX && config.slot_ranges.is_none() {
@@ -172,7 +175,7 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
         let run = Trial::new(Participants::new(link.clone(), config.clone(), number));
         let (state, reply) = script.run(run);
         if config.slot_ranges.is_none() {
-            script.keys.extend(state.run.used_keys().cloned());
+            script.known_keys.extend(state.run.used_keys().cloned());
         }
         if validate_and_commit(state, reply, number) {
             return;
@@ -181,10 +184,10 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
     link.0.borrow_mut().reply = Some(Err(TOO_MANY_CONFLICTS.message().to_owned()));
 }
 
-/// Frees the scratch copies of the previous attempt. Each round trip can carry only one request per slot.
+/// Makes slots free the previous attempt's temporary key copies. A round trip carries only one request per slot.
 fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
-    link.leases().end_commit_plan_leases();
-    let mut left = link.leases().release();
+    link.key_copy_leases().end_commit_plan_leases();
+    let mut left = link.key_copy_leases().release();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
         link.await_gateway(Cue::Ask(
@@ -196,13 +199,13 @@ fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
 
 /// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
 fn validate_and_commit(
-    TrialRunState { mut run, mut commit_calls, .. }: TrialRunState,
+    TrialRunState { mut run, calls_at_commit: mut commit_calls, .. }: TrialRunState,
     reply: Result<Vec<u8>, Failure>,
     number: u32,
 ) -> bool {
     let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
     if reply.is_err() && !is_stale {
-        // A limit error is validated like any reply: it is reported only if the values that caused it were current.
+        // The keys are validated even if the run exceeded a limit, so that stale values cannot cause the reported error.
         run.groups.discard_writes();
         commit_calls.clear();
     }
@@ -215,20 +218,20 @@ fn validate_and_commit(
         (!is_stale).then(|| reply.map_err(|failure| failure.message().to_owned()));
     meter::begin_call(u64::MAX);
     let only_reads = run.groups.written_slots.is_empty() && commit_calls.is_empty();
-    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.context().has_locks {
+    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.resume_context().has_locks {
         return !is_stale
             && (is_planted(PlantedBug::RehearsalNotValidated)
                 || run.validate_reads().unwrap_or(false));
     }
     let (read_sets, timestamp, writers) =
         (run.read_sets(), run.groups.timestamp(), run.groups.written_slots.clone());
-    let payloads = run.into_participants().into_prepare_bodies(read_sets);
+    let payloads = run.into_participants().into_prepare_requests(read_sets);
     let plan = CommitPlan { payloads, writers, commit_calls, timestamp, is_stale };
     link.await_gateway(Cue::Commit(plan)).is_err()
 }
 
 impl RunInput<'_> {
-    /// Runs the call once. The result is an error only if the call exceeds a limit.
+    /// Makes one attempt at running the script or transaction. The result is an error only if it exceeds a limit.
     fn run(&self, mut run: Trial) -> (TrialRunState, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
@@ -239,10 +242,10 @@ impl RunInput<'_> {
         let mut space = keyspace_on(&mut copies, dispatch, free_bytes);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
         space.log_origin.log_position.index.0 = run.groups.config.nonce;
-        let (scan_state, pushed_keys, commit_calls) =
+        let (scan_state, pushed_keys, calls_at_commit) =
             (KeyScanState::default(), PushedKeys::default(), Vec::new());
         space.trial_run_state =
-            Some(Box::new(TrialRunState { run, scan_state, pushed_keys, commit_calls }));
+            Some(Box::new(TrialRunState { run, scan_state, pushed_keys, calls_at_commit }));
         space.start_work_meter();
         let mut reply = space.new_client_reply(Vec::new());
         let args = space.maybe_track_reads(&self.args);
@@ -265,9 +268,9 @@ impl RunInput<'_> {
         let config = &run.groups.config;
         let slots: Vec<Slot> = match &config.slot_ranges {
             Some(ranges) => ranges.firsts().collect(),
-            None => self.keys.is_empty().then_some(config.primary_slot).into_iter().collect(),
+            None => self.known_keys.is_empty().then_some(config.primary_slot).into_iter().collect(),
         };
-        let keys: Vec<_> = self.keys.iter().map(Vec::as_slice).collect();
+        let keys: Vec<_> = self.known_keys.iter().map(Vec::as_slice).collect();
         run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
         run.groups.choose_timestamp();
         if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }

@@ -8,29 +8,29 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 
-use crate::calls::failure::{Failure, over_limit, owned_error};
+use crate::calls::failure::{Failure, limit_error, owned_error};
 use crate::commands::cross::prepared::ExecutionContext;
 
-/// Queries about the slot's real keys. `FETCH key bytes` and `CHECK key` return a [`KeySummary`].
+/// A gateway's queries about a slot's committed keys. `FETCH key bytes` and `CHECK key` return a [`KeySummary`].
 pub(super) const QUERY_FETCH_KEY: &[u8] = b"FETCH";
 pub(super) const QUERY_CHECK_KEY: &[u8] = b"CHECK";
 pub(super) const QUERY_CHECK_WATCH: &[u8] = b"WATCHED";
-pub(super) const GET_REPLY: &[u8] = b"RECALL";
+pub(super) const QUERY_CACHED_REPLY: &[u8] = b"RECALL";
 
 /// Queries that load data into a slot's temporary copy of a trial run's keys. They have no replies.
 pub(super) const QUERY_LOAD_KEY: &[u8] = b"LOAD";
-pub(super) const QUERY_LOAD_STAGED: &[u8] = b"STAGED";
+pub(super) const QUERY_LOAD_UPLOADED_VALUE: &[u8] = b"STAGED";
 pub(super) const REPLAY: &[u8] = b"REPLAY";
 
-/// Queries that run on a slot's scratch copy, which includes the trial run's uncommitted writes.
+/// Queries that run on a slot's temporary key copies, which include the trial run's uncommitted writes.
 pub(super) const QUERY_RUN_COMMAND: &[u8] = b"RUN";
 pub(super) const QUERY_RUN_ANY_SLOT: &[u8] = b"ASIDE";
 pub(super) const QUERY_DESCRIBE_KEY: &[u8] = b"DESCRIBE";
 pub(super) const QUERY_VALUE_CHUNK: &[u8] = b"PART";
 pub(super) const QUERY_LIST_KEYS: &[u8] = b"LIST";
 
-/// The first argument of a `PREPARE` body. An empty body only takes locks.
-pub(super) const PLAN: &[u8] = b"PLAN";
+/// The tag of a `PREPARE` request that carries a trial run's reads and writes. An empty request only takes locks.
+pub(super) const PREPARE_PLAN_TAG: &[u8] = b"PLAN";
 pub(super) const PREPARE_CHUNK_TAG: &[u8] = b"PUT";
 
 /// The internal command by which a trial run's `COMMIT` caches the reply of an exactly-once (`ONCE`) call.
@@ -45,12 +45,12 @@ pub(super) type Response = Result<Vec<u8>, Failure>;
 #[derive(Clone, Copy)]
 pub(super) struct QueryHeader {
     pub(super) context: ExecutionContext,
-    /// The ID of the scratch copy, and the number of earlier requests to it.
+    /// The ID of the trial run's temporary key copies in the slot, and the number of earlier requests made on them.
     pub(super) copy_id: u64,
     pub(super) request_count: u32,
-    /// Whether the slot must keep its scratch copy for a later request.
+    /// Whether the slot must keep the trial run's temporary key copies for a later request.
     pub(super) keep_copy: bool,
-    /// Whether the queries continue in the next request.
+    /// Whether the encoded queries were too long for one request, and continue in the next.
     pub(super) has_more: bool,
 }
 
@@ -71,11 +71,11 @@ pub(super) struct ReplyHeader {
 pub(super) struct KeySummary {
     pub(super) hash: u64,
     /// A hash that changes whenever a key of the slot is removed. It differs between replicas.
-    pub(super) removal_hash: u64,
+    pub(super) slot_removal_hash: u64,
     /// The interval of slot time during which neither the key nor any of its fields expires.
     pub(super) valid_interval: [u64; 2],
     pub(super) size: u64,
-    /// The clock offset of the key's slot from the queried slot, in milliseconds.
+    /// The clock of the key's slot minus the clock of the slot that received the query, in milliseconds.
     pub(super) skew_ms: i64,
     pub(super) db_mask: u16,
     /// The key's whole values by database, if they fit the requested size.
@@ -107,7 +107,7 @@ pub(super) fn digest_of_write(request_digest: u64, reply: &[u8]) -> u64 {
 pub(super) fn write_response(response: &Response, out: &mut Vec<u8>) {
     let (status, bytes) = match response {
         Ok(reply) => (0, &reply[..]),
-        Err(failure) => (1 + u8::from(failure.is_limit()), failure.message().as_bytes()),
+        Err(failure) => (1 + u8::from(failure.is_limit_error()), failure.message().as_bytes()),
     };
     out.push(status);
     push_argument(out, bytes);
@@ -119,15 +119,15 @@ pub(super) fn take_response(bytes: &mut &[u8]) -> Option<Response> {
     Some(match status {
         0 => Ok(response.to_vec()),
         1 => Err(owned_error(text())),
-        _ => Err(over_limit(text())),
+        _ => Err(limit_error(text())),
     })
 }
 
-fn write_words<const N: usize>(words: [u64; N], out: &mut Vec<u8>) {
+fn write_u64s<const N: usize>(words: [u64; N], out: &mut Vec<u8>) {
     out.extend(words.into_iter().flat_map(u64::to_le_bytes));
 }
 
-fn take_words<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
+fn take_u64s<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
     let (words, _) = bytes.split_off(..8 * N)?.as_chunks();
     Some(std::array::from_fn(|at| u64::from_le_bytes(words[at])))
 }
@@ -151,23 +151,23 @@ impl QueryHeader {
 impl ReplyHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         let Self { unix_ms, wall_offset_ms, work_max, work_used, reply_max } = self;
-        write_words([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work_used, reply_max], out);
+        write_u64s([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work_used, reply_max], out);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let [unix_ms, ahead, work_max, work_used, reply_max] = take_words(bytes)?;
+        let [unix_ms, ahead, work_max, work_used, reply_max] = take_u64s(bytes)?;
         Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, work_used, reply_max })
     }
 }
 
 impl KeySummary {
-    /// Describes a key, with its values if they cost no more than `bytes_max` together.
+    /// Summarizes a key, including its values in all databases if their total size is at most `bytes_max`.
     pub(super) fn new(tables: &SlotTables, queried_slot: Slot, key: &[u8], bytes_max: u64) -> Self {
         let (slot, offsets) = (Slot::of_key(key), tables.offsets());
         let removals = [tables.last_bulk_removal(), tables.last_removal_version(slot)];
         let mut all = Self {
             hash: hash_key(tables, key),
-            removal_hash: content_hash::of_counters(tables.context().rules, removals),
+            slot_removal_hash: content_hash::of_counters(tables.context().rules, removals),
             valid_interval: [0, u64::MAX],
             size: 0,
             skew_ms: offsets.get(slot) - offsets.get(queried_slot),
@@ -176,7 +176,7 @@ impl KeySummary {
         };
         let entries: Vec<_> = tables.find_in_dbs(slot, key).collect();
         for &(database, entry) in &entries {
-            let [passed, upcoming] = tables.deadlines_around(slot, entry);
+            let [passed, upcoming] = tables.last_and_next_expiry(slot, entry);
             all.valid_interval[0] = all.valid_interval[0].max(passed.unwrap_or(0));
             all.valid_interval[1] = all.valid_interval[1].min(upcoming.unwrap_or(u64::MAX));
             all.size += entry_cost(entry).under(tables.context().rules);
@@ -197,7 +197,7 @@ impl KeySummary {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let (mut out, [from, to]) = (Vec::new(), self.valid_interval);
         let offset = self.skew_ms.cast_unsigned();
-        write_words([self.hash, self.removal_hash, from, to, self.size, offset], &mut out);
+        write_u64s([self.hash, self.slot_removal_hash, from, to, self.size, offset], &mut out);
         out.extend(self.db_mask.to_le_bytes());
         for (database, part) in &self.values {
             out.push(*database);
@@ -208,13 +208,13 @@ impl KeySummary {
 
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
-        let [hash, removal_hash, from, to, size, skew_ms] = take_words(bytes)?;
+        let [hash, slot_removal_hash, from, to, size, skew_ms] = take_u64s(bytes)?;
         let (db_mask, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
         while let Some([database]) = take(bytes) {
-            values.push((database, ValueChunk::take(bytes)?));
+            values.push((database, ValueChunk::decode(bytes)?));
         }
         let (valid_interval, skew_ms) = ([from, to], skew_ms.cast_signed());
-        Some(Self { hash, removal_hash, valid_interval, size, skew_ms, db_mask, values })
+        Some(Self { hash, slot_removal_hash, valid_interval, size, skew_ms, db_mask, values })
     }
 }
 
@@ -232,7 +232,7 @@ impl ValueChunk {
         push_argument(out, &self.bytes);
     }
 
-    pub(super) fn take(bytes: &mut &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let (expiry, [flags, is_last]) = (take_word(bytes)?, take(bytes)?);
         Some(Self { expiry, flags, is_last: is_last != 0, bytes: take_argument(bytes)?.to_vec() })
     }

@@ -13,7 +13,7 @@ use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::rehearsal::Cue;
 
 use super::format::{QUERY_LIST_KEYS, QUERY_RUN_COMMAND};
-use super::participants::{Queries, ReadView, encode_query};
+use super::participants::{Queries, ReadSource, encode_query};
 use super::run::{Trial, empty_state};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
@@ -25,12 +25,12 @@ use crate::commands::cross::replies::parse_strings;
 use crate::commands::keyspace::scan_page;
 use crate::commands::keyspace::slots::{SCANNED_KEYS_MAX, ScanArgs};
 
-/// The number of keys fetched per batch, and of `SCAN` or `KEYS` results searched for the key that a command uses.
+/// How many keys are fetched per batch, and how far a `SCAN` or `KEYS` result is searched for a command's key.
 const FETCH_BATCH_KEYS: usize = 2_048;
-const SEARCHED_KEYS_MAX: usize = 16_384;
+const LISTED_KEY_SEARCH_MAX: usize = 16_384;
 
-/// The number of local key copies at which the gateway evicts them.
-const CACHED_KEYS_MAX: usize = 16_384;
+/// The number of keys copied to the gateway at which a script that scans the keyspace discards the copies.
+const LOCAL_KEY_COPIES_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct KeyScanState {
@@ -39,14 +39,14 @@ pub(super) struct KeyScanState {
     /// The keys that were read ahead, each with the cursor after it, and the cursor after all of them.
     buffer: VecDeque<(u64, Vec<u8>)>,
     next_cursor: u64,
-    /// The number of entries that the last read-ahead request scanned.
+    /// The number of table entries that the last read-ahead request for `SCAN` asked a slot range to examine.
     scanned: u64,
     /// The keys of the last `SCAN` or `KEYS` reply, starting at the first one not yet fetched.
     listed_keys: VecDeque<Vec<u8>>,
 }
 
 impl KeyScanState {
-    /// Runs a command on the whole keyspace. `call`: the command, or `KEYSPACE` with it.
+    /// Runs a keyspace-wide command such as `SCAN`. `call` is the command, possibly wrapped in `KEYSPACE`.
     pub(super) fn run(
         &mut self,
         run: &mut Trial,
@@ -78,7 +78,8 @@ impl KeyScanState {
         let queries = encode_query(&[QUERY_RUN_COMMAND, &ordinal.to_le_bytes(), &request]);
         let queries: Queries =
             range_starts.into_iter().map(|first| (first, queries.clone())).collect();
-        let replies = run.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|it| it.1);
+        let replies =
+            run.groups.query(ReadSource::Scratch, queries)?.into_iter().flat_map(|it| it.1);
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
@@ -128,12 +129,12 @@ impl KeyScanState {
         cursor: u64,
         options: &[&[u8]],
     ) -> Outcome {
-        run.evict_keys(CACHED_KEYS_MAX);
+        run.evict_keys(LOCAL_KEY_COPIES_MAX);
         let head =
             [QUERY_LIST_KEYS, &cursor.to_le_bytes(), &self.scanned.to_le_bytes(), &[database]];
-        let slot = run.groups.query_slot(scan_page::split_cursor(cursor).0);
+        let slot = run.groups.query_target_slot(scan_page::split_cursor(cursor).0);
         let (mut replies, _) =
-            run.groups.query_scratch(slot, encode_query(&[&head, options].concat()))?;
+            run.groups.query_remote_copy(slot, encode_query(&[&head, options].concat()))?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
         self.next_cursor = take_word(&mut rest).ok_or(MALFORMED)?;
@@ -144,16 +145,17 @@ impl KeyScanState {
 
     /// Prefetches keys for a command. If `keys[0]` was returned by the last `SCAN` or `KEYS` and is not fetched yet,
     /// the keys that follow it in that listing are fetched too.
-    pub(super) fn prefetch_listed(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
+    pub(super) fn prefetch_listed_keys(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
         if self.listed_keys.is_empty() || run.knows_key(keys[0]) {
             return Ok(());
         }
-        let Some(at) = self.listed_keys.iter().take(SEARCHED_KEYS_MAX).position(|it| it == keys[0])
+        let Some(at) =
+            self.listed_keys.iter().take(LISTED_KEY_SEARCH_MAX).position(|it| it == keys[0])
         else {
             return Ok(());
         };
         self.listed_keys.drain(..at);
-        run.evict_keys(2 * CACHED_KEYS_MAX);
+        run.evict_keys(2 * LOCAL_KEY_COPIES_MAX);
         let buffered = self.buffer.iter().map(|(_, key)| key);
         let next = self.listed_keys.iter().chain(buffered).take(FETCH_BATCH_KEYS);
         let all: Vec<_> = next.map(Vec::as_slice).chain(keys.iter().copied()).collect();
@@ -172,10 +174,12 @@ fn require_locked_ranges(run: &Trial) -> Result<Vec<sunstar_base::Slot>, Failure
 /// Returns whether a cursor is at the boundary between two slot ranges.
 fn is_at_range_start(run: &Trial, cursor: u64) -> bool {
     let (slot, position) = scan_page::split_cursor(cursor);
-    cursor != 0 && position == 0 && run.groups.query_slot(slot) == slot
+    cursor != 0 && position == 0 && run.groups.query_target_slot(slot) == slot
 }
 
 /// Returns whether the script has deleted a key after the key was prefetched.
 fn is_deleted(run: &mut Trial, database: u8, key: &[u8]) -> bool {
-    run.knows_key(key) && run.remote_size(key).is_none() && run.entry(database, key).is_none()
+    run.knows_key(key)
+        && run.remote_key_bytes(key).is_none()
+        && run.local_entry(database, key).is_none()
 }

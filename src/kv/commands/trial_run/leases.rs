@@ -10,20 +10,21 @@ use sunstar_txn::rehearsal::SlotPayloads;
 use super::format::QueryHeader;
 use crate::commands::cross::prepared::ExecutionContext;
 
-/// The leases by scratch copy ID. A run has at most one per slot, plus one that reassembles long queries.
+/// The temporary key copies that slots keep for one trial run, by copy ID. There is at most one per slot, plus one in
+/// which long queries are reassembled.
 #[derive(Default)]
-pub(super) struct ScratchLeases(BTreeMap<u64, ScratchLease>);
+pub(super) struct KeyCopyLeases(BTreeMap<u64, KeyCopyLease>);
 
-struct ScratchLease {
+struct KeyCopyLease {
     slot: Slot,
-    /// Whether the commit plan refers to the scratch copy, so that the slot frees it at prepare.
+    /// Whether the slot's prepare request names these key copies, so that the slot frees them when it prepares.
     is_in_commit_plan: bool,
 }
 
-impl ScratchLeases {
+impl KeyCopyLeases {
     /// Records that `slot` may now hold the temporary copy of keys with the ID `scratch`.
     pub(super) fn begin(&mut self, slot: Slot, scratch: u64) {
-        self.0.insert(scratch, ScratchLease { slot, is_in_commit_plan: false });
+        self.0.insert(scratch, KeyCopyLease { slot, is_in_commit_plan: false });
     }
 
     /// Stops tracking the temporary key copy with the ID `scratch`, because its slot has discarded it.
@@ -35,12 +36,12 @@ impl ScratchLeases {
         self.0.entry(scratch).and_modify(|lease| lease.is_in_commit_plan = true);
     }
 
-    /// Removes the leases of the scratch copies in the commit plan, once all its slots are prepared.
+    /// Stops tracking the temporary key copies that slots free when they prepare. Called once all slots are prepared.
     pub(super) fn end_commit_plan_leases(&mut self) {
         self.0.retain(|_, lease| !lease.is_in_commit_plan);
     }
 
-    /// Ends all leases, and returns for each an `ASK` request that makes the slot discard its scratch copy.
+    /// Returns the requests that make the slots discard all the run's temporary key copies, and stops tracking them.
     pub(super) fn release(&mut self) -> SlotPayloads {
         let bodies = std::mem::take(&mut self.0).into_iter().map(|(copy_id, lease)| {
             let (context, mut body) = (ExecutionContext::for_trial_run(0, 0, 0, 0), Vec::new());

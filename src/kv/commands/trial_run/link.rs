@@ -7,7 +7,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_meter as meter;
 use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 
-use super::leases::ScratchLeases;
+use super::leases::KeyCopyLeases;
 use crate::calls::failure::Failure;
 
 /// The memory that a trial run may always use, so ordinary calls run however full the gateway is.
@@ -29,15 +29,15 @@ pub struct ResumeContext {
 pub(super) struct LinkState {
     pub(super) request: Option<Cue>,
     pub(super) responses: SlotPayloads,
-    pub(super) context: ResumeContext,
+    pub(super) resume_context: ResumeContext,
     /// The trial run's current memory use and its limit, in bytes.
     pub(super) memory_bytes: usize,
     pub(super) memory_max: usize,
     /// The reply, once an attempt has ended. An error means that the call had no effect.
     pub(super) reply: Option<Result<Vec<u8>, String>>,
-    /// The encoded activity records of the last attempt's scripts.
+    /// The encoded command counts, `MONITOR` lines and ACL denials of the last attempt's scripts.
     pub(super) script_activity: Vec<u8>,
-    pub(super) leases: ScratchLeases,
+    pub(super) key_copy_leases: KeyCopyLeases,
     /// The running time of the current script; `None` between scripts.
     pub(super) script_time: Option<Micros>,
     pub(super) has_multiple_clients: bool,
@@ -62,16 +62,16 @@ impl GatewayLink {
         Ok(std::mem::take(&mut mailbox.responses))
     }
 
-    pub(super) fn leases(&self) -> RefMut<'_, ScratchLeases> {
-        RefMut::map(self.0.borrow_mut(), |mailbox| &mut mailbox.leases)
+    pub(super) fn key_copy_leases(&self) -> RefMut<'_, KeyCopyLeases> {
+        RefMut::map(self.0.borrow_mut(), |mailbox| &mut mailbox.key_copy_leases)
     }
 
-    pub(super) fn context(&self) -> ResumeContext {
-        self.0.borrow().context
+    pub(super) fn resume_context(&self) -> ResumeContext {
+        self.0.borrow().resume_context
     }
 
     /// Records the run's current memory use, and returns how many more bytes it may allocate.
-    pub(super) fn update_memory(&self, memory: usize) -> usize {
+    pub(super) fn report_memory_use(&self, memory: usize) -> usize {
         let mut mailbox = self.0.borrow_mut();
         mailbox.memory_bytes = memory;
         mailbox.memory_max.max(GUARANTEED_MEMORY_BYTES).saturating_sub(memory)

@@ -57,7 +57,7 @@ pub(super) fn run_multi_slot(
     let mut workspace =
         MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
-    let is_remote = sources.iter().any(|key| workspace.run.remote_size(key).is_some());
+    let is_remote = sources.iter().any(|key| workspace.run.remote_key_bytes(key).is_some());
     match (args.id(), &targets[..]) {
         (Id::RENAME | Id::RENAMENX | Id::COPY, _) => workspace.copy_or_rename(args, reply),
         (_, &[target])
@@ -86,7 +86,7 @@ impl MultiSlotExecutor<'_> {
         self.keyspace().dispatch(args, reply)
     }
 
-    /// Executes a single-key command as part of the trial run, outside the temporary tables.
+    /// Executes a single-key command on the trial run's own keys, not on the multi-slot command's temporary tables.
     fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
         self.run
             .execute(database, Args { command: Command::by_name(all[0]).ok_or(MALFORMED)?, all })
@@ -104,14 +104,14 @@ impl MultiSlotExecutor<'_> {
             }
         }
         self.execute(args, reply)?;
-        if self.keyspace().in_database(to.database, |space| !is_written(space.entry(to.key))) {
+        if self.keyspace().in_database(to.database, |space| !is_key_written(space.entry(to.key))) {
             return Ok(());
         }
-        let source = match self.run.remote_size(from.key) {
+        let source = match self.run.remote_key_bytes(from.key) {
             Some(_) => ValueLocation::Remote(from.key, from),
             None => ValueLocation::Local(
-                self.run.entry(from.database, from.key),
-                self.run.context(from.key).now_ms(),
+                self.run.local_entry(from.database, from.key),
+                self.run.execution_context(from.key).now_ms(),
             ),
         };
         let encoded = transfer_value(self.run, &source, to.key)?;
@@ -121,8 +121,8 @@ impl MultiSlotExecutor<'_> {
         store_value(self.run, to, encoded, args)
     }
 
-    /// Runs a storing command on the temporary copy of the sources' slot, and transfers the result to the target's
-    /// slot. No other query reads the target key from that copy.
+    /// Runs a command such as `SUNIONSTORE` on temporary key copies in the sources' slot, and transfers the result to
+    /// the target's slot. No other query reads the target key from those copies.
     fn store_remotely(
         &mut self,
         sources: &[&[u8]],
@@ -135,17 +135,17 @@ impl MultiSlotExecutor<'_> {
             Scope { database: target.database, is_across: true }.around(&call_of(args.all));
         run.groups.participant(run.groups.slot_of(sources[0])).keeps_scratch_copy = true;
         let mut replies =
-            run.query_scratch(sources, encode_query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
+            run.query_remote_copy(sources, encode_query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
         reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
         let encoded = transfer_value(run, &ValueLocation::Remote(sources[0], target), target.key)?;
         store_value(run, target, encoded, args)
     }
 
-    /// Runs a `SORT` of a large source. With `LIMIT`, the source's slot selects the page, so only the page is transferred.
+    /// Runs a `SORT` of a large key. With `LIMIT`, the key's slot selects the elements, so only those are transferred.
     fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
         let is_set = self.run_on_key(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
         let Some(halves) =
-            sort::SplitSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?
+            sort::TwoStepSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?
         else {
             return self.fetch_and_execute(&[args[1]], targets, args, reply);
         };
@@ -171,14 +171,14 @@ impl MultiSlotExecutor<'_> {
         rest.sort_unstable_by_key(|&key| (Some(key) != base, key));
         rest.dedup();
         for key in rest {
-            match base.filter(|&base| base != key && self.run.remote_size(key).is_some()) {
+            match base.filter(|&base| base != key && self.run.remote_key_bytes(key).is_some()) {
                 Some(base) => self.load_common_members(key, base)?,
                 None => self.load_value(key)?,
             }
         }
         if matches!(args.id(), Id::SORT | Id::SORT_RO) {
             let named = sort::keys_of_patterns(&self.keyspace(), args)?;
-            // The source, or the selected page of it, is already in the temporary tables.
+            // Skip the sorted key itself: it, or the part that `LIMIT` selects, is already in the temporary tables.
             let named: Vec<_> =
                 named.iter().map(Vec::as_slice).filter(|it| *it != args[1]).collect();
             self.run.fetch_and_mark_used(self.database, &named)?;
@@ -191,7 +191,7 @@ impl MultiSlotExecutor<'_> {
         self.execute(args, reply)?;
         for key in targets {
             let entry = self.keyspace().entry(key).cloned();
-            if entry.is_none() || is_written(entry.as_ref()) {
+            if entry.is_none() || is_key_written(entry.as_ref()) {
                 let location = ValueLocation::Local(entry, self.run.groups.timestamp());
                 let encoded = transfer_value(self.run, &location, key)?;
                 store_value(self.run, DatabaseKey { database: self.database, key }, encoded, args)?;
@@ -211,9 +211,9 @@ impl MultiSlotExecutor<'_> {
             | Id::ZINTER
             | Id::ZINTERCARD
             | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
-                let remote_size = self.run.remote_size(key);
+                let remote_size = self.run.remote_key_bytes(key);
                 remote_size
-                    .or_else(|| Some(entry_cost(&self.run.entry(self.database, key)?).actual))
+                    .or_else(|| Some(entry_cost(&self.run.local_entry(self.database, key)?).actual))
             }),
             _ => None,
         }
@@ -221,8 +221,9 @@ impl MultiSlotExecutor<'_> {
 
     fn load_value(&mut self, key: &[u8]) -> Outcome {
         self.run.download_key(key)?;
-        let lag_ms = self.run.groups.timestamp().wrapping_sub(self.run.context(key).now_ms());
-        if let Some(entry) = self.run.entry(self.database, key) {
+        let lag_ms =
+            self.run.groups.timestamp().wrapping_sub(self.run.execution_context(key).now_ms());
+        if let Some(entry) = self.run.local_entry(self.database, key) {
             self.keyspace().store_copy(key, &entry, entry.expiry(), lag_ms.cast_signed());
         }
         Ok(())
@@ -262,7 +263,7 @@ impl MultiSlotExecutor<'_> {
     }
 }
 
-fn is_written(entry: Option<&Entry>) -> bool {
+fn is_key_written(entry: Option<&Entry>) -> bool {
     entry.is_some_and(|it| it.meta().version == WRITTEN_KEY_VERSION)
 }
 

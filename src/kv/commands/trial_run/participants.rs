@@ -1,4 +1,4 @@
-//! The slots that take part in one trial run: their clocks, their scratch copies, and the run's writes to them.
+//! The slots that a gateway's trial run uses: their clocks, their temporary key copies, and the run's writes.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,22 @@ use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 
 use super::config::TrialRunConfig;
 use super::format::{
-    PLAN, QueryHeader, REPLAY, ReplyHeader, Response, digest_of_write, take_response,
+    PREPARE_PLAN_TAG, QueryHeader, REPLAY, ReplyHeader, Response, digest_of_write, take_response,
 };
 use super::link::GatewayLink;
 use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
 use crate::calls::memory::to_usize;
-use crate::calls::remote::digest_of;
+use crate::calls::remote::request_digest;
 use crate::calls::work;
 use crate::commands::cross::prepared::ExecutionContext;
 
 /// The instructions charged per round trip, which ends infinite loops over new keys. The charge is higher while all
 /// slots are locked, because every other client is waiting.
-const ROUND_TRIP_COST: u64 = 200;
+const ROUND_TRIP_INSTRUCTIONS: u64 = 200;
 const LOCKED_ROUND_TRIP_COST: u64 = 2_000;
 
-/// The maximum size of an `ASK` request excluding its queries.
+/// The maximum size in bytes of the headers of a request that carries a trial run's queries to a slot.
 const ENVELOPE_BYTES: usize = 160;
 
 /// The limit on retries for a stale timestamp. A call that picks different keys each time could retry forever.
@@ -38,20 +38,20 @@ pub(super) const STALE_RUN_ERROR: Failure = Failure::Locked;
 /// Encoded queries by target slot.
 pub(super) type Queries = BTreeMap<Slot, Vec<u8>>;
 
-/// The data that a batch of queries reads: the slots' committed keys, or the trial run's scratch copies.
+/// The data that a gateway's queries read: committed keys, or the temporary copies that slots keep for its trial run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReadView {
+pub(super) enum ReadSource {
     Committed,
     /// The slots' committed data, read from replicas that are guaranteed to be up to date.
     LatestCommitted,
-    /// The slots' scratch copies, which include the run's uncommitted writes.
+    /// The temporary key copies that slots keep for the trial run, which include its uncommitted writes.
     Scratch,
 }
 
 pub(super) struct Participants {
     pub(super) link: GatewayLink,
     pub(super) config: TrialRunConfig,
-    /// The participants by slot or, with ranges, by the first slot of each range.
+    /// The trial run's state for each slot or, if it has locked slot ranges, for each range by its first slot.
     by_slot: BTreeMap<Slot, Participant>,
     /// The slots that have writes, in the order of their first write.
     pub(super) written_slots: Vec<Slot>,
@@ -60,10 +60,11 @@ pub(super) struct Participants {
     pub(super) write_bytes: usize,
     /// The strictest per-call limits that the groups have reported.
     pub(super) limits: Limits,
-    /// The ID of the most recently allocated scratch copy.
-    last_copy_id: u64,
+    /// The last ID assigned to a set of temporary key copies in a slot.
+    last_key_copy_id: u64,
     retries: u32,
-    /// Whether the run must be retried: a key has changed, a scratch copy was lost, or the timestamp is too early.
+    /// Whether the trial run must restart: a key changed, a slot lost its temporary key copies, or the run's timestamp
+    /// is too early.
     pub(super) is_stale: bool,
 }
 
@@ -71,18 +72,18 @@ pub(super) struct Participants {
 pub(super) struct Participant {
     clock: Option<ClockSample>,
     /// The slot's wall-clock time in its latest response.
-    read_at: u64,
-    /// The writes as length-prefixed arguments, their count, and the sum of their digests.
+    last_response_ms: u64,
+    /// The trial run's writes to this slot (length-prefixed), their count, and the sum of their hashes.
     writes: Vec<u8>,
     pub(super) write_count: u64,
     writes_digest: u64,
-    /// The total size and count of the writes already applied to the slot's scratch copy.
-    replayed_writes: (usize, u64),
-    /// Queries that load keys into the scratch copy, to be sent before the next request's own queries.
-    pub(super) pending_loads: Vec<u8>,
-    /// The ID and request count of the scratch copy that the slot is keeping, if any.
+    /// The total size and count of the trial run's writes already applied to the slot's temporary key copies.
+    writes_applied_to_copy: (usize, u64),
+    /// Queries that make the slot copy keys for the trial run. They are sent ahead of the next request's own queries.
+    pub(super) pending_key_loads: Vec<u8>,
+    /// If the slot keeps temporary key copies for this trial run: their ID, and the number of requests made on them.
     scratch_copy: Option<(u64, u32)>,
-    /// Whether the scratch copy differs from the slot's real keys, and so must be kept until the run ends.
+    /// Whether the slot's temporary key copies differ from its real keys, and so must be kept until the trial run ends.
     pub(super) keeps_scratch_copy: bool,
     /// The number of large values uploaded to the slot in chunks.
     pub(super) staged_value_count: u32,
@@ -110,7 +111,7 @@ impl ClockSample {
 impl Participants {
     /// Creates the participant set for a new attempt. `retries`: the count of earlier attempts.
     pub(super) fn new(link: GatewayLink, config: TrialRunConfig, retries: u32) -> Self {
-        let last_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
+        let last_key_copy_id = content_hash::of_words(config.nonce, &[retries.into()]);
         Self {
             link,
             config,
@@ -119,7 +120,7 @@ impl Participants {
             timestamp: None,
             write_bytes: 0,
             limits: Limits { work_max: u64::MAX, ..Limits::STANDARD },
-            last_copy_id,
+            last_key_copy_id,
             retries,
             is_stale: false,
         }
@@ -130,12 +131,12 @@ impl Participants {
     }
 
     /// Returns the slot that receives queries about `slot`: itself, or the first slot of its locked range.
-    pub(super) fn query_slot(&self, slot: Slot) -> Slot {
+    pub(super) fn query_target_slot(&self, slot: Slot) -> Slot {
         self.config.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot))
     }
 
     pub(super) fn slot_of(&self, key: &[u8]) -> Slot {
-        self.query_slot(Slot::of_key(key))
+        self.query_target_slot(Slot::of_key(key))
     }
 
     pub(super) fn participant(&mut self, slot: Slot) -> &mut Participant {
@@ -157,7 +158,7 @@ impl Participants {
     }
 
     /// Returns the execution context (time and random seed) for a slot whose clock is `offset` ms ahead of `slot`'s.
-    pub(super) fn context(&self, slot: Slot, offset: i64) -> ExecutionContext {
+    pub(super) fn execution_context(&self, slot: Slot, offset: i64) -> ExecutionContext {
         let clock = self.by_slot.get(&slot).and_then(|it| it.clock);
         let (unix_ms, ahead) =
             clock.zip(self.timestamp).map_or((0, 0), |(clock, (unix_ms, first))| {
@@ -169,17 +170,19 @@ impl Participants {
         ExecutionContext::for_trial_run(unix_ms, ahead, seed, self.config.string_bytes_max as u64)
     }
 
-    /// Returns how many milliseconds after the run's timestamp `slot` was last read. 0 if a retry would not help, or if
-    /// locks rule out concurrent writes.
+    /// Returns how many milliseconds after the trial run's timestamp `slot` was last read. Returns 0 if retrying with a
+    /// later timestamp would not help, or if locks rule out concurrent writes.
     pub(super) fn read_lag_ms(&self, slot: Slot) -> u64 {
         if self.timestamp.is_none() || self.has_ranges() || self.retries >= TIMESTAMP_RETRIES_MAX {
             return 0;
         }
         let participant = self.by_slot.get(&slot);
-        participant.map_or(0, |it| it.read_at.saturating_sub(self.context(slot, 0).unix_ms()))
+        participant.map_or(0, |it| {
+            it.last_response_ms.saturating_sub(self.execution_context(slot, 0).unix_ms())
+        })
     }
 
-    /// Records a write and its reply. `is_replayed`: the write was already applied to the slot's scratch copy.
+    /// Records a write and its reply for the commit. `is_replayed`: the slot's temporary key copies already have it.
     pub(super) fn add_write(
         &mut self,
         slot: Slot,
@@ -192,15 +195,16 @@ impl Participants {
         self.write_bytes += size_of::<u32>() + request.len();
         push_argument(&mut participant.writes, request);
         participant.writes_digest =
-            participant.writes_digest.wrapping_add(digest_of_write(digest_of(request), reply));
+            participant.writes_digest.wrapping_add(digest_of_write(request_digest(request), reply));
         (participant.write_count, participant.keeps_scratch_copy) =
             (participant.write_count + 1, true);
         if is_replayed {
-            participant.replayed_writes = (participant.writes.len(), participant.write_count);
+            participant.writes_applied_to_copy =
+                (participant.writes.len(), participant.write_count);
         }
     }
 
-    /// Discards the writes, because the run has exceeded a limit and must have no effect.
+    /// Discards the trial run's pending writes, because it has exceeded a limit and must have no effect.
     pub(super) fn discard_writes(&mut self) {
         for slot in std::mem::take(&mut self.written_slots) {
             let participant = self.participant(slot);
@@ -210,67 +214,71 @@ impl Participants {
     }
 
     /// Builds the `PREPARE` body for each slot that has writes or key hashes to validate, slots with writes first.
-    pub(super) fn into_prepare_bodies(mut self, mut read_sets: Queries) -> SlotPayloads {
+    pub(super) fn into_prepare_requests(mut self, mut read_sets: Queries) -> SlotPayloads {
         let mut slots = std::mem::take(&mut self.written_slots);
         slots.extend(read_sets.keys().filter(|slot| self.by_slot[slot].write_count == 0));
         let parts = slots.into_iter().map(|slot| {
             let mut head = Vec::new();
-            self.context(slot, 0).encode(&mut head);
+            self.execution_context(slot, 0).encode(&mut head);
             let own = self.by_slot.remove(&slot).expect("it was asked");
             let scratch = own.scratch_copy.map_or(0, |(number, _)| number);
-            self.link.leases().mark_in_commit_plan(scratch);
+            self.link.key_copy_leases().mark_in_commit_plan(scratch);
             head.extend([own.writes_digest, scratch].into_iter().flat_map(u64::to_le_bytes));
             let read_set = read_sets.remove(&slot).unwrap_or_default();
-            (slot, call_of([PLAN, &head, &read_set, &own.writes]))
+            (slot, call_of([PREPARE_PLAN_TAG, &head, &read_set, &own.writes]))
         });
         parts.collect()
     }
 
-    /// Remembers the scratch copy, if any, that `slot` has kept in order to serve the remaining parts of a value.
-    pub(super) fn retain_scratch(&mut self, slot: Slot, scratch: Option<(u64, u32)>) {
+    /// Remembers the temporary key copy, if any, that `slot` keeps in order to send the rest of a large value.
+    pub(super) fn track_remote_copy(&mut self, slot: Slot, scratch: Option<(u64, u32)>) {
         if let Some((number, _)) = scratch {
-            self.link.leases().begin(slot, number);
+            self.link.key_copy_leases().begin(slot, number);
         }
         let participant = self.participant(slot);
         participant.scratch_copy = participant.scratch_copy.or(scratch);
     }
 
-    /// Queries one slot's scratch copy. Also returns the copy's ID and request count, which follow-up queries need.
-    pub(super) fn query_scratch(
+    /// Queries one slot's temporary key copies. Also returns their ID and request count, for follow-up queries.
+    pub(super) fn query_remote_copy(
         &mut self,
         slot: Slot,
         queries: Vec<u8>,
     ) -> Result<(Vec<Response>, (u64, u32)), Failure> {
-        let mut all = self.exchange(ReadView::Scratch, Queries::from([(slot, queries)]))?;
+        let mut all = self.exchange(ReadSource::Scratch, Queries::from([(slot, queries)]))?;
         let QueryBatch { header, replies, .. } = all.pop().expect("one was asked");
         Ok((replies, (header.copy_id, header.request_count)))
     }
 
     pub(super) fn query(
         &mut self,
-        target: ReadView,
+        target: ReadSource,
         queries: Queries,
     ) -> Result<Vec<(Slot, Vec<Response>)>, Failure> {
         Ok(self.exchange(target, queries)?.into_iter().map(|it| (it.slot, it.replies)).collect())
     }
 
-    fn exchange(&mut self, target: ReadView, queries: Queries) -> Result<Vec<QueryBatch>, Failure> {
+    fn exchange(
+        &mut self,
+        target: ReadSource,
+        queries: Queries,
+    ) -> Result<Vec<QueryBatch>, Failure> {
         let mut all: Vec<_> = queries.into_iter().map(|it| self.begin_batch(target, it)).collect();
         let fragment_max = self.config.call_bytes_max.saturating_sub(ENVELOPE_BYTES).max(1);
         let mut open: Vec<_> = all.iter_mut().collect();
         while !open.is_empty() {
             let bodies = open.iter_mut().map(|it| it.next_request_body(fragment_max)).collect();
             for exchange in open.iter().filter(|it| it.keeps_scratch_copy()) {
-                self.link.leases().begin(exchange.slot, exchange.header.copy_id);
+                self.link.key_copy_leases().begin(exchange.slot, exchange.header.copy_id);
             }
-            let sent_at = self.link.context().now;
+            let sent_at = self.link.resume_context().now;
             let to_request =
-                if target == ReadView::LatestCommitted { Cue::Validate } else { Cue::Ask };
+                if target == ReadSource::LatestCommitted { Cue::Validate } else { Cue::Ask };
             let mut responses: Queries = self.round_trip(to_request(bodies))?.into_iter().collect();
             for exchange in open.iter().filter(|it| !it.keeps_scratch_copy()) {
-                self.link.leases().end(exchange.header.copy_id);
+                self.link.key_copy_leases().end(exchange.header.copy_id);
             }
-            let interval = [sent_at, self.link.context().now];
+            let interval = [sent_at, self.link.resume_context().now];
             for exchange in &mut open {
                 let response = responses.remove(&exchange.slot).unwrap_or_default();
                 let mut rest = &response[..];
@@ -285,9 +293,9 @@ impl Participants {
                 self.limits.long_reply_max = self.limits.long_reply_max.min(to_usize(reply_max));
                 let participant = self.participant(exchange.slot);
                 participant.clock.get_or_insert(ClockSample { unix_ms, wall_offset_ms, interval });
-                participant.read_at = unix_ms;
+                participant.last_response_ms = unix_ms;
                 exchange.header.request_count += 1;
-                if target == ReadView::Scratch && participant.keeps_scratch_copy {
+                if target == ReadSource::Scratch && participant.keeps_scratch_copy {
                     participant.scratch_copy =
                         Some((exchange.header.copy_id, exchange.header.request_count));
                 }
@@ -302,22 +310,22 @@ impl Participants {
         Ok(all)
     }
 
-    /// Starts the exchange with one slot, prepending the loads and writes that its scratch copy lacks.
+    /// Starts a batch of queries to one slot, preceded by any that bring the slot's temporary key copies up to date.
     fn begin_batch(
         &mut self,
-        target: ReadView,
+        target: ReadSource,
         (slot, mut queries): (Slot, Vec<u8>),
     ) -> QueryBatch {
-        self.last_copy_id = self.last_copy_id.wrapping_add(1);
-        let (context, fresh) = (self.context(slot, 0), (self.last_copy_id, 0));
-        let (own, is_copy) = (self.participant(slot), target == ReadView::Scratch);
+        self.last_key_copy_id = self.last_key_copy_id.wrapping_add(1);
+        let (context, fresh) = (self.execution_context(slot, 0), (self.last_key_copy_id, 0));
+        let (own, is_copy) = (self.participant(slot), target == ReadSource::Scratch);
         let (copy_id, request_count) = own.scratch_copy.take_if(|_| is_copy).unwrap_or(fresh);
         if is_copy {
             let (mut first, (bytes, count)) =
-                (std::mem::take(&mut own.pending_loads), own.replayed_writes);
+                (std::mem::take(&mut own.pending_key_loads), own.writes_applied_to_copy);
             if count < own.write_count {
                 push_query(&mut first, &[REPLAY, &count.to_le_bytes(), &own.writes[bytes..]]);
-                own.replayed_writes = (own.writes.len(), own.write_count);
+                own.writes_applied_to_copy = (own.writes.len(), own.write_count);
             }
             queries.splice(..0, first);
         }
@@ -328,7 +336,11 @@ impl Participants {
 
     /// Suspends the run while the gateway performs a round trip, and charges that to the work meter.
     pub(super) fn round_trip(&self, request: Cue) -> Result<SlotPayloads, Failure> {
-        meter::charge(if self.has_ranges() { LOCKED_ROUND_TRIP_COST } else { ROUND_TRIP_COST });
+        meter::charge(if self.has_ranges() {
+            LOCKED_ROUND_TRIP_COST
+        } else {
+            ROUND_TRIP_INSTRUCTIONS
+        });
         work::check_limits(0)?;
         self.link.await_gateway(request)
     }
@@ -344,7 +356,7 @@ struct QueryBatch {
 }
 
 impl QueryBatch {
-    /// Returns whether the slot is told to keep its scratch copy after the current request.
+    /// Returns whether the current request asks the slot to keep the trial run's temporary key copies afterwards.
     const fn keeps_scratch_copy(&self) -> bool {
         self.header.keep_copy || self.header.has_more
     }
@@ -368,5 +380,5 @@ pub(super) fn encode_query(words: &[&[u8]]) -> Vec<u8> {
 }
 
 fn is_limit_error(response: &Response) -> bool {
-    response.as_ref().is_err_and(Failure::is_limit)
+    response.as_ref().is_err_and(Failure::is_limit_error)
 }

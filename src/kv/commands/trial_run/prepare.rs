@@ -3,51 +3,53 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::table::Meta;
+use sunstar_store::table::KeyMeta;
 use sunstar_store::table::records::staged_value_name;
 use sunstar_txn::Answer;
 use sunstar_txn::dating::ValidityWindow;
 use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
-use sunstar_txn::envelope::SlotExtent;
+use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::rehearsal::KEYS_CHANGED;
 
-use super::format::{CACHE_REPLY_CALL, PLAN, PREPARE_CHUNK_TAG, digest_of_write, hash_key};
+use super::format::{
+    CACHE_REPLY_CALL, PREPARE_CHUNK_TAG, PREPARE_PLAN_TAG, digest_of_write, hash_key,
+};
 use crate::calls::Outcome;
-use crate::calls::failure::{Failure, MALFORMED, over_limit};
+use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::LIMIT_ERROR_TAG;
 use crate::calls::reply::{Reply, ReplyLimit};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::prepared::{ExecutionContext, PrepareRecord, WriteSet};
-use crate::commands::cross::txn_step::{Rejection, TxnStep, validity_window};
+use crate::commands::cross::txn_step::{StepRejection, TxnStep, validity_window};
 use crate::commands::cross::{participant, primary, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The cap on a value's declared size: more than any node holds, yet too small to overflow a sum of sizes.
-const DECLARED_BYTES_MAX: u64 = 1 << 56;
+const DECLARED_VALUE_BYTES_MAX: u64 = 1 << 56;
 
 /// The read set and writes of a gateway's trial run for one slot or slot range.
 #[derive(Default)]
 struct CommitPlan<'a> {
-    /// The context of the writes. `None` if the slot is only to be locked.
-    context: Option<ExecutionContext>,
+    /// The timestamp and random seed with which the writes run. `None` if the slot is only to be locked.
+    execution_context: Option<ExecutionContext>,
     replies_digest: u64,
     /// The read set: each key's state hash, followed by the length-prefixed key.
     read_set: &'a [u8],
     writes: &'a [u8],
 }
 
-/// The decoded body of a `PREPARE` or `COMMIT`.
+/// A trial run's reads and writes, for one slot or several, as decoded from a prepare or commit request.
 enum CommitPlans<'a> {
     Single(CommitPlan<'a>),
     PerSlot(Vec<(Slot, CommitPlan<'a>)>),
 }
 
-/// The extra work of the primary slot if the transaction commits.
+/// The primary slot's additional tasks at commit: the slots to record the decision for, and the calls to run.
 struct CommitActions<'a> {
     written_slots: Vec<Slot>,
     commit_calls: Vec<Vec<&'a [u8]>>,
@@ -58,14 +60,14 @@ pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     body: &[u8],
-    extent: SlotExtent,
+    extent: CoveredSlots,
     reply: &mut Reply,
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
     let plans = CommitPlans::decode(space, step, &body).ok_or(MALFORMED)?;
     let Some(prepared) = participant::begin(space, step, extent, reply)? else { return Ok(()) };
     let [PREPARE_CHUNK_TAG, head, &[flags], part] = body[..] else {
-        return validate_and_finish(space, step, prepared, &plans, None, reply);
+        return prepare_or_commit(space, step, prepared, &plans, None, reply);
     };
     prepared.remove(space);
     participant::store_prepare_record(space, &prepared, 0..0)?;
@@ -78,7 +80,7 @@ pub(crate) fn commit(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     [written_slots, mut closing, body]: [&[u8]; 3],
-    extent: SlotExtent,
+    extent: CoveredSlots,
     reply: &mut Reply,
 ) -> Outcome {
     let written_slots = slots_of(written_slots).ok_or(MALFORMED)?;
@@ -92,10 +94,10 @@ pub(crate) fn commit(
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let actions = CommitActions { written_slots, commit_calls: closing.collect() };
     let Some(prepared) = participant::begin(space, step, extent, reply)? else { return Ok(()) };
-    validate_and_finish(space, step, prepared, &plans, Some(actions), reply)
+    prepare_or_commit(space, step, prepared, &plans, Some(actions), reply)
 }
 
-fn validate_and_finish(
+fn prepare_or_commit(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     mut prepared: PrepareRecord,
@@ -104,10 +106,10 @@ fn validate_and_finish(
     reply: &mut Reply,
 ) -> Outcome {
     // The writes are in memory twice: in the call, and in the prepare record.
-    let (bytes, params) = (2 * plans.write_bytes(), step.params.ok_or(MALFORMED)?);
+    let (bytes, params) = (2 * plans.total_write_bytes(), step.params.ok_or(MALFORMED)?);
     space.check_working_memory(bytes)?;
-    if !plans.set_record_context(space, &mut prepared) {
-        return step.refuse(space, Rejection::NeedsPerSlotSteps, reply);
+    if !plans.set_prepare_timestamp(space, &mut prepared) {
+        return step.refuse(space, StepRejection::NeedsPerSlotSteps, reply);
     }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
@@ -120,12 +122,15 @@ fn validate_and_finish(
         })
     });
     let window = validity_window(space, &usage);
-    let validity =
-        if prepared.context.unix_ms() == params.timestamp { window } else { window.apart() };
+    let validity = if prepared.context.unix_ms() == params.timestamp {
+        window
+    } else {
+        window.without_bounds()
+    };
     let others = if actions.is_some() { params.validity } else { ValidityWindow::default() };
     let is_same = !matches!(compared, Ok(false))
-        && !window.has_lapsed()
-        && !validity.and(others).has_lapsed()
+        && !window.expired_before_lock()
+        && !validity.intersect(others).expired_before_lock()
         && !actions.as_ref().is_some_and(|it| it.is_duplicate(space));
     let actions = actions.filter(|_| is_same && compared.is_ok());
     let growth = if is_same { space.tables().memory().saturating_sub(before) } else { 0 };
@@ -160,16 +165,16 @@ fn stage_value_chunk(
     part: &[u8],
 ) -> Result<bool, Failure> {
     let number = take(&mut head).map(u32::from_le_bytes);
-    let (number, form) = number.zip(Format::validate(flags, part)).ok_or(MALFORMED)?;
+    let (number, form) = number.zip(ValueFormat::validate(flags, part)).ok_or(MALFORMED)?;
     let earlier = if form.is_continuation() { Some(number) } else { number.checked_sub(1) };
     if earlier.is_some_and(|it| space.record(&staged_value_name(nonce, it)).is_none()) {
         return Ok(false);
     }
-    // Reject a value that cannot fit at its first chunk, so that no keys are evicted for its later chunks.
+    // If the whole value cannot fit in memory, reject its first chunk, so that no keys are evicted in vain.
     if let Some(cost) = take_word(&mut head).filter(|_| space.rules().announces_staged_cost()) {
-        space.budget.check(space.tables().memory() + cost.min(DECLARED_BYTES_MAX), false)?;
+        space.budget.check(space.tables().memory() + cost.min(DECLARED_VALUE_BYTES_MAX), false)?;
     }
-    let meta = Meta { version: space.tables().context().version, expiry: 0 };
+    let meta = KeyMeta { version: space.tables().context().version, expiry: 0 };
     space.record_cursor(&staged_value_name(nonce, number)).load_encoded(form, part, meta);
     space.adds_data = true;
     Ok(true)
@@ -185,38 +190,39 @@ impl<'a> CommitPlans<'a> {
             let slot =
                 if slot.len() == size_of::<u16>() { take_slot(&mut slot)? } else { return None };
             let plan = CommitPlan::decode(space, &arguments_of(body)?);
-            Some((slot, plan.filter(|it| it.context.is_some())?))
+            Some((slot, plan.filter(|it| it.execution_context.is_some())?))
         });
         plans.collect::<Option<_>>().map(Self::PerSlot)
     }
 
-    fn write_bytes(&self) -> usize {
+    fn total_write_bytes(&self) -> usize {
         match self {
             Self::Single(plan) => plan.writes.len(),
             Self::PerSlot(plans) => plans.iter().map(|(_, plan)| plan.writes.len()).sum(),
         }
     }
 
-    /// Sets the prepare record's timestamp from the plans. Returns false if a slot is not served or their timestamps
-    /// differ.
-    fn set_record_context(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
+    /// Sets the prepare record's timestamp to that of the trial run's writes. Returns false if this group does not
+    /// serve one of their slots, or if the slots' timestamps differ.
+    fn set_prepare_timestamp(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
         match self {
             Self::Single(plan) => {
-                prepared.context = plan.context.unwrap_or(prepared.context);
+                prepared.context = plan.execution_context.unwrap_or(prepared.context);
                 true
             }
             Self::PerSlot(plans) => {
                 let mut timestamps =
-                    plans.iter().filter_map(|(_, plan)| Some(plan.context?.unix_ms()));
+                    plans.iter().filter_map(|(_, plan)| Some(plan.execution_context?.unix_ms()));
                 let unix_ms = timestamps.next().unwrap_or(prepared.context.unix_ms());
                 prepared.context.set_wall_clock_ms(unix_ms);
                 timestamps.all(|it| it == unix_ms)
-                    && plans.iter().all(|it| space.tables().serves(it.0))
+                    && plans.iter().all(|it| space.tables().serves_slot(it.0))
             }
         }
     }
 
-    /// Validates each plan in its slot. `is_shared`: several calls share the transaction. `is_final`: there is no rollback.
+    /// Returns whether each slot's keys and replies still match the gateway's trial run. `is_shared`: several clients'
+    /// calls share the transaction. `is_final`: the writes will not be rolled back.
     fn validate(
         &self,
         space: &mut Keyspace<'_>,
@@ -232,10 +238,11 @@ impl<'a> CommitPlans<'a> {
             }
             Self::PerSlot(plans) => plans,
         };
-        // Continue after a failure, so that every slot's keys get locked. A changed key overrides a limit error.
+        // Continue after a failure, so that all slots' keys get locked. A changed key is reported rather than a limit
+        // error.
         let mut all = Ok(true);
         for (slot, plan) in plans {
-            let context = plan.context.unwrap_or(prepared.context);
+            let context = plan.execution_context.unwrap_or(prepared.context);
             let slot_result = space.in_scope(*slot, space.scope, |space| {
                 context.run_within(space, |space| plan.validate(space, awaited(), is_final))
             });
@@ -250,7 +257,7 @@ impl<'a> CommitPlans<'a> {
         match self {
             Self::Single(plan) => prepared.writes = plan.writes.to_vec(),
             Self::PerSlot(plans) => {
-                for &(slot, CommitPlan { context, writes, .. }) in
+                for &(slot, CommitPlan { execution_context: context, writes, .. }) in
                     plans.iter().filter(|it| !it.1.writes.is_empty())
                 {
                     let context = context.unwrap_or(prepared.context);
@@ -263,15 +270,15 @@ impl<'a> CommitPlans<'a> {
 }
 
 impl<'a> CommitPlan<'a> {
-    /// Decodes a plan, and frees the scratch copy that its trial run no longer needs.
+    /// Decodes a trial run's reads and writes for one slot, and frees the run's temporary key copies there.
     fn decode(space: &Keyspace<'_>, body: &[&'a [u8]]) -> Option<Self> {
-        let [PLAN, mut head, read_set, writes] = *body else {
+        let [PREPARE_PLAN_TAG, mut head, read_set, writes] = *body else {
             return matches!(body, [] | [PREPARE_CHUNK_TAG, ..]).then(Self::default);
         };
         let (context, replies_digest) =
             (ExecutionContext::decode(&mut head)?, take_word(&mut head)?);
         space.state().scratch_copies.borrow_mut().take(take_word(&mut head)?);
-        Some(Self { context: Some(context), replies_digest, read_set, writes })
+        Some(Self { execution_context: Some(context), replies_digest, read_set, writes })
     }
 
     /// Executes the writes, and returns whether keys and replies match the trial run. Locks the keys either way.
@@ -303,7 +310,7 @@ impl<'a> CommitPlan<'a> {
         let mut rest = &replies[..];
         while let Some((request, response)) = take_word(&mut rest).zip(take_argument(&mut rest)) {
             if let [LIMIT_ERROR_TAG, text @ ..] = response {
-                return Err(over_limit(String::from_utf8_lossy(text).into_owned()));
+                return Err(limit_error(String::from_utf8_lossy(text).into_owned()));
             }
             digest = digest.wrapping_add(digest_of_write(request, response));
         }
@@ -315,7 +322,7 @@ impl CommitActions<'_> {
     /// Returns whether a duplicate of the transaction's `ONCE` has already run.
     fn is_duplicate(&self, space: &Keyspace<'_>) -> bool {
         self.commit_calls.iter().any(|call| {
-            matches!(call[..], [CACHE_REPLY_CALL, token, sequence, _] if once::skips_execution(space, token, sequence))
+            matches!(call[..], [CACHE_REPLY_CALL, token, sequence, _] if once::would_skip_command(space, token, sequence))
         })
     }
 
@@ -330,7 +337,7 @@ impl CommitActions<'_> {
             }
             .map_err(|failure| failure.with_message(str::to_owned))?;
         }
-        transfers::remove_staged_values(space, step.transaction.nonce);
+        transfers::remove_uploaded_values(space, step.transaction.nonce);
         primary::record_commit(space, &step.transaction, self.written_slots, reply)
     }
 }

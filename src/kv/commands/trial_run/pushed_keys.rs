@@ -16,8 +16,7 @@ use crate::calls::{Args, Outcome};
 pub(super) struct PushedKeys(BTreeSet<Vec<u8>>);
 
 impl PushedKeys {
-    /// Tracks the keys of a command that is about to run. `is_planned`: if it writes, it goes into the commit plan
-    /// unchanged.
+    /// Tracks the keys of a command that is about to run. `is_planned`: if it writes, the commit replays it unchanged.
     pub(super) fn track(&mut self, run: &mut Trial, args: Args<'_>, is_planned: bool) -> Outcome {
         let reads = args.command.is_read();
         for key in args.keys().filter(|_| reads || !is_planned) {

@@ -1,7 +1,8 @@
-//! `ASK`: a slot describes its keys to a gateway's trial run, and executes the run's commands on a scratch copy.
+//! Answers the queries (`ASK`) of a gateway's trial run: describes a slot's keys, and executes the run's commands on
+//! temporary copies of them.
 //!
-//! A large value shares its nodes with its copy, so a command costs the same on the copy. A run that has locked a range
-//! of slots gets a copy of all tables.
+//! A large value is copied on write, so a command costs the same on the copy. A run that has locked a range of slots
+//! gets a copy of all tables.
 
 use std::ops::RangeInclusive;
 
@@ -15,13 +16,13 @@ use sunstar_store::slots::{LogContext, SlotTables};
 use sunstar_store::table::{Location, Name, entry_cost};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::envelope::{SlotExtent, StepCall};
+use sunstar_txn::envelope::{CoveredSlots, StepCall};
 
 use super::format::{
-    GET_REPLY, KeySummary, QUERY_CHECK_KEY, QUERY_CHECK_WATCH, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY,
-    QUERY_LIST_KEYS, QUERY_LOAD_KEY, QUERY_LOAD_STAGED, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND,
-    QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader, Response, ValueChunk, hash_key,
-    write_response,
+    KeySummary, QUERY_CACHED_REPLY, QUERY_CHECK_KEY, QUERY_CHECK_WATCH, QUERY_DESCRIBE_KEY,
+    QUERY_FETCH_KEY, QUERY_LIST_KEYS, QUERY_LOAD_KEY, QUERY_LOAD_UPLOADED_VALUE,
+    QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader,
+    Response, ValueChunk, hash_key, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -31,7 +32,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, atomicity};
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::participant::begin;
-use crate::commands::cross::prepared::RANDOM_STRIDE_BITS;
+use crate::commands::cross::prepared::RNG_BITS_PER_REQUEST;
 use crate::commands::cross::transfers;
 use crate::commands::cross::txn_step::TxnStep;
 use crate::commands::keyspace::scan_page::ScanPage;
@@ -46,7 +47,7 @@ const STALE_QUERY_ERROR: Failure = Failure::SlotNotServed;
 /// The state of a slot while it answers one batch of queries from a gateway's trial run.
 struct QueryHandler<'a> {
     header: QueryHeader,
-    scratch: &'a mut ScratchCopy,
+    scratch_copy: &'a mut ScratchCopy,
     /// The slot range, starting at this slot, that the trial run has locked for keyspace-wide commands.
     locked_range: Option<RangeInclusive<Slot>>,
     work_used: u64,
@@ -65,45 +66,46 @@ pub(crate) fn handle_queries(
     let txn_step = TxnStep::new(step_header, space.rules());
     let header = QueryHeader::decode(&mut body).ok_or(MALFORMED)?;
     if header.request_count == 0 {
-        // Request number 0 discards any old scratch copy. Gateways free copies this way, so do it before any lock check.
+        // Request number 0 discards the trial run's old temporary key copies. Gateways rely on this to free them, so do
+        // it before any lock check.
         space.state().scratch_copies.borrow_mut().take(header.copy_id);
     }
-    let Some(mut prepared) = begin(space, &txn_step, SlotExtent::Slot, reply)? else {
+    let Some(mut prepared) = begin(space, &txn_step, CoveredSlots::Slot, reply)? else {
         return Ok(());
     };
     let kept = space.state().scratch_copies.borrow_mut().take(header.copy_id);
     let mut scratch = kept.unwrap_or_default();
     let mut response = Err(STALE_QUERY_ERROR);
-    if scratch.read_count == header.request_count
-        && prepared.last_slot.is_none() == (extent == SlotExtent::Slot)
+    if scratch.served_request_count == header.request_count
+        && prepared.last_slot.is_none() == (extent == CoveredSlots::Slot)
     {
         let locked_range = prepared.last_slot.map(|last| space.slot..=last);
         let mut handler =
-            QueryHandler { header, scratch: &mut scratch, locked_range, work_used: 0 };
+            QueryHandler { header, scratch_copy: &mut scratch, locked_range, work_used: 0 };
         let usage;
         (response, usage) = space.with_key_usage(txn_step.initial_key_usage(&prepared), |space| {
-            handler.answer(space, body)
+            handler.answer_queries(space, body)
         });
         if let Some(refusal) = txn_step.validate(space, &mut prepared, usage, false) {
-            // Keep the scratch copy so that the request can be retried: the lock conflict concerns only the real keys.
-            retain_scratch(space, header, scratch);
+            // Keep the temporary key copies for a retry of the request: the lock conflict concerns only the real keys.
+            retain_key_copies(space, header, scratch);
             return txn_step.refuse(space, refusal, reply);
         }
-    } else if scratch.read_count == header.request_count.wrapping_add(1) {
+    } else if scratch.served_request_count == header.request_count.wrapping_add(1) {
         response = Ok(std::mem::take(&mut scratch.last_response));
     }
     write_answer(reply, &Answer::Receipt(&[]))?;
     match response {
         Ok(response) => {
             reply.push_raw(&response);
-            if header.keep_copy || header.has_more || scratch.export_position.is_some() {
+            if header.keep_copy || header.has_more || scratch.next_chunk_cursor.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
-                let repeats = scratch.read_count != header.request_count;
+                let repeats = scratch.served_request_count != header.request_count;
                 scratch.query_fragments.truncate(if header.has_more { usize::MAX } else { 0 });
                 scratch.query_fragments.extend_from_slice(if repeats { &[] } else { fragment });
-                (scratch.read_count, scratch.last_response) =
+                (scratch.served_request_count, scratch.last_response) =
                     (header.request_count.wrapping_add(1), response);
-                retain_scratch(space, header, scratch);
+                retain_key_copies(space, header, scratch);
             }
             Ok(())
         }
@@ -112,17 +114,17 @@ pub(crate) fn handle_queries(
     }
 }
 
-fn retain_scratch(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
-    if scratch.read_count > 0 {
+fn retain_key_copies(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
+    if scratch.served_request_count > 0 {
         space.state().scratch_copies.borrow_mut().insert(header.copy_id, scratch, space.tables());
     }
 }
 
 impl QueryHandler<'_> {
     /// Runs the queries and returns the encoded response. Stops after the first query that exceeds a limit.
-    fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
+    fn answer_queries(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
         let joined;
-        let mut queries = match &self.scratch.query_fragments[..] {
+        let mut queries = match &self.scratch_copy.query_fragments[..] {
             _ if self.header.has_more => &[],
             [] => fragment,
             earlier => {
@@ -133,7 +135,7 @@ impl QueryHandler<'_> {
         let mut replies = Vec::new();
         while let Some(query) = take_argument(&mut queries) {
             space.start_work_meter();
-            let response = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
+            let response = match self.answer_query(space, &arguments_of(query).ok_or(MALFORMED)?) {
                 Err(Failure::SlotNotServed) => return Err(STALE_QUERY_ERROR),
                 response => response.transpose(),
             };
@@ -141,12 +143,12 @@ impl QueryHandler<'_> {
                 write_response(response, &mut replies);
             }
             space.check_working_memory(2 * replies.len())?;
-            if response.is_some_and(|response| response.is_err_and(|it| it.is_limit())) {
+            if response.is_some_and(|response| response.is_err_and(|it| it.is_limit_error())) {
                 break;
             }
         }
         let (unix_ms, wall_offset_ms, mut body) =
-            (space.unix_ms(), space.wall_offset(), Vec::new());
+            (space.unix_ms(), space.wall_offset_ms(), Vec::new());
         let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
         ReplyHeader { unix_ms, wall_offset_ms, work_max, work_used: self.work_used, reply_max }
             .encode(&mut body);
@@ -154,7 +156,7 @@ impl QueryHandler<'_> {
         Ok(body)
     }
 
-    fn query(
+    fn answer_query(
         &mut self,
         space: &mut Keyspace<'_>,
         query: &[&[u8]],
@@ -184,12 +186,14 @@ impl QueryHandler<'_> {
                 });
                 Ok(vec![is_unchanged?.into()])
             }
-            [GET_REPLY, _, token, sequence] if once::skips_execution(space, token, sequence) => {
+            [QUERY_CACHED_REPLY, _, token, sequence]
+                if once::would_skip_command(space, token, sequence) =>
+            {
                 let (all, mut reply) = (&[query, &[b"PING"]].concat(), Reply::default());
                 once::once(space, Args { command: Id::CALL_ONCE.command(), all }, &mut reply)?;
                 Ok(reply.into_bytes())
             }
-            [GET_REPLY, ..] => Ok(Vec::new()),
+            [QUERY_CACHED_REPLY, ..] => Ok(Vec::new()),
             [QUERY_LOAD_KEY, key, version] if hash_key(tables, key) == number(version)? => {
                 let copy = self.tables(space);
                 for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
@@ -198,24 +202,25 @@ impl QueryHandler<'_> {
                 }
                 return Ok(None);
             }
-            [QUERY_LOAD_STAGED, name] if let Some(entry) = space.record(name) => {
+            [QUERY_LOAD_UPLOADED_VALUE, name] if let Some(entry) = space.record(name) => {
                 self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
                 return Ok(None);
             }
-            [QUERY_LOAD_KEY | QUERY_LOAD_STAGED, ..] => Err(STALE_QUERY_ERROR),
+            [QUERY_LOAD_KEY | QUERY_LOAD_UPLOADED_VALUE, ..] => Err(STALE_QUERY_ERROR),
             [REPLAY, first, mut writes] => {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.start_work_meter();
-                    // The write has succeeded before, so an error means that a key has changed.
-                    self.with_copy(space, |copy| execute_request(copy, ordinal, write))
-                        .map_err(|it| if it.is_limit() { it } else { STALE_QUERY_ERROR })?;
+                    // This write already succeeded in the gateway's trial run, so an error means that a key has changed
+                    // since.
+                    self.with_key_copies(space, |copy| execute_request(copy, ordinal, write))
+                        .map_err(|it| if it.is_limit_error() { it } else { STALE_QUERY_ERROR })?;
                 }
                 return Ok(None);
             }
             [name @ (QUERY_RUN_COMMAND | QUERY_RUN_ANY_SLOT), ordinal, request] => {
                 let ordinal = number(ordinal)?;
-                let response = self.with_copy(space, |copy| {
+                let response = self.with_key_copies(space, |copy| {
                     copy.slot_range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
                     execute_request(copy, ordinal, request)
                 });
@@ -232,7 +237,7 @@ impl QueryHandler<'_> {
                 let mut search = ScanArgs::parse(options, space.rules())?;
                 search.count = number(count)?;
                 let cursor = number(cursor)?;
-                let response = self.with_copy(space, |copy| {
+                let response = self.with_key_copies(space, |copy| {
                     copy.in_database(database, |copy| encode_scan_page(copy, cursor, &search))
                 });
                 self.work_used += meter::used();
@@ -244,41 +249,42 @@ impl QueryHandler<'_> {
     }
 
     fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
-        self.scratch.tables.get_or_insert_with(|| {
+        self.scratch_copy.tables.get_or_insert_with(|| {
             let has_range = self.locked_range.is_some();
             let mut tables =
-                if has_range { space.tables().fork() } else { SlotTables::new_scratch() };
+                if has_range { space.tables().scratch_copy() } else { SlotTables::new_scratch() };
             tables.set_log_context(LogContext { rules: space.rules(), ..LogContext::default() });
             tables
         })
     }
 
-    /// Runs `work` on the scratch copy, with the trial run's timestamp.
-    fn with_copy<T>(
+    /// Runs `work` on the temporary key copies kept for a gateway's trial run, at that run's timestamp.
+    fn with_key_copies<T>(
         &mut self,
         space: &Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
         self.tables(space);
         let mut state =
-            State::from_tables(self.scratch.tables.take().expect("they were just made"));
+            State::from_tables(self.scratch_copy.tables.take().expect("they were just made"));
         let mut copy =
             Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.call_context());
-        (copy.owner_id, copy.scope.is_across) = (space.owner_id, self.locked_range.is_some());
+        (copy.chunk_owner, copy.scope.is_across) = (space.chunk_owner, self.locked_range.is_some());
         copy.slot_range.clone_from(&self.locked_range);
-        // The scratch copies of other trial runs count against the same memory budget.
-        copy.working_bytes = to_usize(space.state().scratch_copies.borrow().bytes());
+        // The temporary key copies kept for other trial runs count against the same memory budget.
+        copy.working_memory_bytes = to_usize(space.state().scratch_copies.borrow().bytes());
         let result = self.header.context.run_within(&mut copy, work);
         drop(copy);
-        self.scratch.tables = Some(state.tables);
+        self.scratch_copy.tables = Some(state.tables);
         result
     }
 
-    /// Returns the next part of a key's value; empty if the key does not exist. From cluster version 6 on, the cost of
-    /// the whole value follows the part.
+    /// Returns the next chunk of a key's value; empty if the key does not exist. From cluster version 6 on, the whole
+    /// value's size in memory follows the chunk.
     fn next_value_chunk(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
         space.tables().protect_key(Slot::of_key(key), key);
-        let (at, mut bytes) = (self.scratch.export_position.take().unwrap_or_default(), Vec::new());
+        let (at, mut bytes) =
+            (self.scratch_copy.next_chunk_cursor.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
         let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).actual));
@@ -288,30 +294,33 @@ impl QueryHandler<'_> {
             if space.rules().announces_staged_cost() {
                 bytes.extend(cost.to_le_bytes());
             }
-            self.scratch.export_position = next;
+            self.scratch_copy.next_chunk_cursor = next;
         }
         bytes
     }
 }
 
-/// Executes a request with the random numbers that write number `ordinal` will get at commit. Returns its reply.
+/// Executes a request and returns its reply. It gets the same random numbers as the slot's `ordinal`-th write will get
+/// at commit, so that both runs agree.
 pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
     let args = arguments_of(request).ok_or(MALFORMED)?;
-    space.set_rng_position(ordinal << RANDOM_STRIDE_BITS);
+    space.set_rng_position(ordinal << RNG_BITS_PER_REQUEST);
     let mut reply = space.inner_reply(Vec::new());
-    let outcome = transfers::run_request(space, Call::resolve(space, &args), &mut reply);
+    let outcome = transfers::run_request(space, Call::from_args(space, &args), &mut reply);
     atomicity::check_call_limits(space, reply.len()).and(outcome)?;
     Ok(reply.into_bytes())
 }
 
-/// Describes a key. A lock conflict is only recorded, so that the trial run waits for all its keys at once.
+/// Returns a key's encoded `KeySummary`. A lock conflict is recorded instead of failing the query, so that the trial
+/// run waits for all its keys at once.
 fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
     space.check_key(key)?;
     _ = space.check_key_lock(key, LockMode::Shared);
     Ok(KeySummary::new(space.tables(), space.slot, key, bytes_max).to_bytes())
 }
 
-/// Checks the key and its fields for expiry by the read's clock. If any expired, the read waits for the log to catch up.
+/// Checks whether the key or its fields have expired at the time of the read. If so, the read waits for log time to
+/// catch up.
 fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
     for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {
@@ -319,7 +328,7 @@ fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
     }
 }
 
-/// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
+/// Encodes one `SCAN` result: the next cursor, and then each key preceded by its own cursor.
 fn encode_scan_page(space: &Keyspace<'_>, cursor: u64, search: &ScanArgs<'_>) -> Response {
     let ScanPage { keys, next_cursor } = ScanPage::read(space, cursor, search)?;
     let mut bytes = next_cursor.to_le_bytes().to_vec();

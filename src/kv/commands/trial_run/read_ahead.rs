@@ -11,14 +11,14 @@ use super::format::VALUE_CHUNK_BYTES;
 const PREFETCH_PER_REPLY_BYTE: u64 = 2;
 
 /// Values of this size or more are not prefetched, because they justify a separate round trip.
-const PREFETCH_SIZE_LIMIT: u64 = VALUE_CHUNK_BYTES as u64 / 2;
+const PREFETCH_VALUE_SIZE_LIMIT: u64 = VALUE_CHUNK_BYTES as u64 / 2;
 
 #[derive(Default)]
 pub(super) struct ReadAhead {
     /// The keys whose values were too large for the first fetch, in the order in which the call lists them.
     keys: VecDeque<Vec<u8>>,
     /// The bytes that may be fetched before a command needs them.
-    credit_bytes: u64,
+    budget_bytes: u64,
 }
 
 impl ReadAhead {
@@ -26,8 +26,8 @@ impl ReadAhead {
         self.keys.push_back(key.to_vec());
     }
 
-    pub(super) const fn add_credit(&mut self, bytes: usize) {
-        self.credit_bytes += PREFETCH_PER_REPLY_BYTE * bytes as u64;
+    pub(super) const fn grow_budget(&mut self, bytes: usize) {
+        self.budget_bytes += PREFETCH_PER_REPLY_BYTE * bytes as u64;
     }
 
     /// Returns the next batch of keys to prefetch, up to `bytes_max`. `cost_of` returns `None` for keys to skip.
@@ -38,12 +38,14 @@ impl ReadAhead {
     ) -> Vec<Vec<u8>> {
         let mut taken = Vec::new();
         while let Some(key) = self.keys.pop_front() {
-            let Some(cost) = cost_of(&key).filter(|&it| it < PREFETCH_SIZE_LIMIT) else { continue };
-            if cost > self.credit_bytes.min(bytes_max) {
+            let Some(cost) = cost_of(&key).filter(|&it| it < PREFETCH_VALUE_SIZE_LIMIT) else {
+                continue;
+            };
+            if cost > self.budget_bytes.min(bytes_max) {
                 self.keys.push_front(key);
                 break;
             }
-            self.credit_bytes -= cost;
+            self.budget_bytes -= cost;
             bytes_max -= cost;
             taken.push(key);
         }

@@ -13,9 +13,9 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{Rules, Slot};
 use sunstar_commands::Id;
 use sunstar_meter as meter;
-use sunstar_store::collection::Format;
+use sunstar_store::collection::ValueFormat;
 use sunstar_store::slots::LogContext;
-use sunstar_store::table::{Entry, Meta, Name};
+use sunstar_store::table::{Entry, KeyMeta, Name};
 use sunstar_txn::encoding::take_word;
 
 use super::cache::CachedValues;
@@ -23,13 +23,13 @@ use super::format::{
     KeySummary, QUERY_CHECK_KEY, QUERY_DESCRIBE_KEY, QUERY_FETCH_KEY, QUERY_LOAD_KEY,
     QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, Response, VALUE_CHUNK_BYTES, ValueChunk, hash_key,
 };
-use super::participants::{Participants, Queries, ReadView, encode_query, push_query};
+use super::participants::{Participants, Queries, ReadSource, encode_query, push_query};
 use super::query_handler::execute_request;
 use super::read_ahead::ReadAhead;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{MemoryBudget, SizeLimit};
 use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{CallContext, DatabaseKey, Keyspace, LogOrigin};
+use crate::calls::keyspace::{CallContext, DatabaseKey, GroupLogPosition, Keyspace};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Handler, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
@@ -38,8 +38,8 @@ use crate::commands::dispatch::run_command;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
-/// Divides the maximum call size to get the bytes (8 KiB) that cost as much to fetch as one round trip. The simulator
-/// lowers the call size, and so treats small values like large ones.
+/// The request size limit divided by this (8 KiB) is the value size whose download costs as much as a round trip. The
+/// simulator lowers that limit, and so treats small values like large ones.
 const ROUND_TRIP_COST_DIVISOR: u64 = 448;
 
 /// One round trip fetches values up to `FETCH_BYTES_MAX` in total, but always allows `FETCH_KEY_BYTES_MIN` per key.
@@ -49,18 +49,18 @@ const FETCH_KEY_BYTES_MIN: u64 = 256;
 /// The memory overhead per tracked key, excluding its name.
 const KEY_INFO_BYTES: usize = 128;
 
-/// How many copies of a write are in memory: in the run, in its plan, and in the call that carries it.
+/// How many copies of a write the gateway holds: in the trial run, in the prepare request's body, and in the request.
 const WRITE_MEMORY_FACTOR: usize = 3;
 
 /// The limits for a gateway's temporary tables: the undo journal may not exceed the gateway's free memory.
-const SCRATCH_LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
+const TEMPORARY_TABLE_LIMITS: Limits = Limits { undo_bytes_max: 0, ..Limits::STANDARD };
 
 pub(super) struct Trial {
     pub(super) groups: Participants,
     keys: BTreeMap<Vec<u8>, KeyInfo>,
-    key_bytes: usize,
+    key_info_bytes: usize,
     /// The gateway's local copies of keys. Expiries are in the time of each key's own slot.
-    copies: State,
+    key_copies: State,
     read_ahead: ReadAhead,
     /// The keys whose cached copies have not yet been validated against their slots.
     unvalidated_keys: Vec<Vec<u8>>,
@@ -68,34 +68,35 @@ pub(super) struct Trial {
     pub(super) reply_bytes: usize,
     /// One bit for each database in which the run has looked for a key.
     database_mask: u16,
-    /// The net bytes that the run's writes have added to the data.
+    /// The net bytes by which the trial run's writes have grown the stored keys and values.
     pub(super) growth_bytes: i64,
-    /// A counter that gives each read different random numbers.
+    /// A counter that gives each read-only command of the trial run different random numbers.
     read_count: u64,
-    /// Whether the current commands are parts of a multi-slot command, so a push only moves an element and adds no data.
+    /// Whether a multi-slot command such as `LMOVE` is running, so that its push moves an element and adds no data.
     pub(super) is_moving_element: bool,
 }
 
 struct KeyInfo {
-    /// The key's state hash, its slot's hash of key removals, and the bitmap of its databases, as first fetched.
+    /// As first fetched: the key's state hash, a hash that changes when a key of its slot is removed, and the bitmap of
+    /// the databases that contain the key.
     state_hash: u64,
     slot_removal_hash: u64,
     database_mask: u16,
-    /// The clock offset of the key's slot from the slot that is queried about the key, in milliseconds.
+    /// The clock of the key's slot minus the clock of the slot that receives queries about the key, in milliseconds.
     clock_offset: i64,
     /// The milliseconds between the run's timestamp and the key's fetch. Its TTL may have been set in that interval.
     read_lag_ms: u64,
     /// Whether a command has used the key, as opposed to it being only prefetched.
     is_used: bool,
-    /// Whether the key is loaded, or queued for loading, into its slot's scratch copy.
-    is_loaded: bool,
+    /// Whether the key's slot has made a temporary copy of it for this trial run, or a request to do so is queued.
+    has_remote_copy: bool,
     /// Whether the key's values were too large to be included in the first fetch.
     is_large: bool,
-    /// The key's size and the round trips spent on its commands; `None` if the gateway has a local copy.
+    /// For a key not copied to the gateway: its size, and the round trips spent on running its commands remotely.
     remote_cost: Option<(u64, u64)>,
 }
 
-/// Creates empty tables at time `now_ms`. Pass a group's `rules` if values will be sent to it without re-encoding.
+/// Creates an empty state at time `now_ms`. Its `rules` must match a group's if values go there without re-encoding.
 pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
     State::new_scratch(LogContext { rules, now_ms, ..LogContext::default() })
 }
@@ -104,10 +105,14 @@ pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
 pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, budget: usize) -> Keyspace<'_> {
     let before = state.tables.memory();
     let size_limit = SizeLimit { bytes_max: before.saturating_add(budget as u64), is_hard: true };
-    let budget = MemoryBudget::new(size_limit, &SCRATCH_LIMITS, before, 0);
-    let bounds = CallContext { log_origin: LogOrigin::default(), limits: &SCRATCH_LIMITS, budget };
+    let budget = MemoryBudget::new(size_limit, &TEMPORARY_TABLE_LIMITS, before, 0);
+    let bounds = CallContext {
+        log_origin: GroupLogPosition::default(),
+        limits: &TEMPORARY_TABLE_LIMITS,
+        budget,
+    };
     let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
-    space.owner_id = Some(Owner::default());
+    space.chunk_owner = Some(Owner::default());
     space
 }
 
@@ -122,10 +127,10 @@ pub(super) fn run_unmetered<T>(work: impl FnOnce() -> T) -> T {
 impl Trial {
     pub(super) fn new(groups: Participants) -> Self {
         Self {
-            copies: empty_state(groups.config.rules, 0),
+            key_copies: empty_state(groups.config.rules, 0),
             groups,
             keys: BTreeMap::new(),
-            key_bytes: 0,
+            key_info_bytes: 0,
             read_ahead: ReadAhead::default(),
             unvalidated_keys: Vec::new(),
             reply_bytes: 0,
@@ -142,16 +147,16 @@ impl Trial {
     }
 
     pub(super) fn free_bytes(&self) -> usize {
-        let copies = to_usize(self.copies.tables.memory());
+        let copies = to_usize(self.key_copies.tables.memory());
         let writes = WRITE_MEMORY_FACTOR * self.groups.write_bytes;
-        self.groups.link.update_memory(copies + self.key_bytes + self.reply_bytes + writes)
+        self.groups.link.report_memory_use(copies + self.key_info_bytes + self.reply_bytes + writes)
     }
 
     pub(super) fn check_memory(&self, bytes: usize) -> Outcome {
         if bytes < self.free_bytes() {
             Ok(())
         } else {
-            Err(MemoryBudget::UNLIMITED.exhausted_error().into())
+            Err(MemoryBudget::UNLIMITED.out_of_memory_error().into())
         }
     }
 
@@ -171,13 +176,13 @@ impl Trial {
     }
 
     /// Returns the size of a known key, or `None` if the gateway has a local copy.
-    pub(super) fn remote_size(&self, key: &[u8]) -> Option<u64> {
+    pub(super) fn remote_key_bytes(&self, key: &[u8]) -> Option<u64> {
         self.keys[key].remote_cost.map(|(cost, _)| cost)
     }
 
     /// Returns the execution context for commands on a known key.
-    pub(super) fn context(&self, key: &[u8]) -> ExecutionContext {
-        self.groups.context(self.groups.slot_of(key), self.keys[key].clock_offset)
+    pub(super) fn execution_context(&self, key: &[u8]) -> ExecutionContext {
+        self.groups.execution_context(self.groups.slot_of(key), self.keys[key].clock_offset)
     }
 
     pub(super) fn used_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
@@ -193,21 +198,21 @@ impl Trial {
     /// Drops all key copies, unless there are few. With all slots locked, keys need no validation and can be fetched again.
     pub(super) fn evict_keys(&mut self, keys_min: usize) {
         if self.keys.len() >= keys_min {
-            (self.keys, self.key_bytes, self.copies) =
+            (self.keys, self.key_info_bytes, self.key_copies) =
                 (BTreeMap::new(), 0, empty_state(self.groups.config.rules, 0));
         }
     }
 
-    /// Fetches the metadata of `keys`, and small values, in one round trip. `queries`: slots to query in any case.
+    /// Fetches the metadata and small values of `keys` in one round trip. The slots in `queries` are always contacted.
     pub(super) fn fetch(&mut self, keys: &[&[u8]], mut queries: Queries) -> Outcome {
         let named: Vec<_> = keys.iter().filter(|key| !self.knows_key(key)).collect();
         let mut keys = named.clone();
         keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
         keys.dedup();
         let (name, target) = if self.groups.has_ranges() {
-            (QUERY_DESCRIBE_KEY, ReadView::Scratch)
+            (QUERY_DESCRIBE_KEY, ReadSource::Scratch)
         } else {
-            (QUERY_FETCH_KEY, ReadView::Committed)
+            (QUERY_FETCH_KEY, ReadSource::Committed)
         };
         let bytes_max = (FETCH_BYTES_MAX / keys.len().max(1) as u64)
             .max(FETCH_KEY_BYTES_MIN)
@@ -226,22 +231,22 @@ impl Trial {
             };
             let info = KeyInfo {
                 state_hash: found.hash,
-                slot_removal_hash: found.removal_hash,
+                slot_removal_hash: found.slot_removal_hash,
                 database_mask: found.db_mask,
                 clock_offset: found.skew_ms,
                 read_lag_ms,
                 is_used: false,
-                is_loaded: self.groups.has_ranges(),
+                has_remote_copy: self.groups.has_ranges(),
                 is_large: !found.has_all_values(),
                 remote_cost: Some((0, 0)),
             };
             self.keys.insert(key.to_vec(), info);
-            self.key_bytes += KEY_INFO_BYTES + key.len();
-            self.update_copy(key, &found)?;
+            self.key_info_bytes += KEY_INFO_BYTES + key.len();
+            self.update_local_copy(key, &found)?;
         }
         for key in named {
             if !self.groups.has_ranges() && self.keys.get(*key).is_some_and(|it| it.is_large) {
-                self.key_bytes += key.len();
+                self.key_info_bytes += key.len();
                 self.read_ahead.push(key);
                 self.unvalidated_keys
                     .extend(self.groups.config.cache.has_copy(key).then(|| key.to_vec()));
@@ -253,15 +258,15 @@ impl Trial {
     /// Uses the cached copies of keys whose slots report the same content hash.
     fn use_cached_copies(&mut self) -> Outcome {
         let mut keys = std::mem::take(&mut self.unvalidated_keys);
-        keys.retain(|key| self.remote_size(key).is_some());
+        keys.retain(|key| self.remote_key_bytes(key).is_some());
         for (key, found) in self.fetch_key_summaries(keys, 0)? {
             let is_current = |hash| hash == found.hash || is_planted(PlantedBug::CachedCopyTrusted);
-            let Some(values) = self.groups.config.cache.get_valid(&key, is_current) else {
+            let Some(values) = self.groups.config.cache.get_if_current(&key, is_current) else {
                 continue;
             };
             for (database, entry) in values.entries {
                 let name = Name { database, ..Name::of_key(&key) };
-                let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(&key), name);
+                let mut cursor = self.key_copies.tables.raw_cursor(Slot::of_key(&key), name);
                 cursor.put_copy(&entry, 0, entry.expiry());
             }
             self.key_info_mut(&key).remote_cost = None;
@@ -274,22 +279,22 @@ impl Trial {
         if self.groups.has_ranges() {
             return;
         }
-        let (cache, at) = (&self.groups.config.cache, self.groups.link.context());
+        let (cache, at) = (&self.groups.config.cache, self.groups.link.resume_context());
         for (key, info) in self.keys.iter().filter(|(_, it)| it.is_large && it.is_used) {
             if let Some((_, rounds)) = info.remote_cost {
                 cache.add_round_trips(key, rounds, at);
             } else {
-                let entries = self.copies.tables.find_in_dbs(Slot::of_key(key), key);
+                let entries = self.key_copies.tables.find_in_dbs(Slot::of_key(key), key);
                 let entries = entries.map(|(database, entry)| (database, entry.clone())).collect();
-                let values = CachedValues { hash: hash_key(&self.copies.tables, key), entries };
+                let values = CachedValues { hash: hash_key(&self.key_copies.tables, key), entries };
                 cache.insert(key, values, at);
             }
         }
     }
 
     /// Gets a copy of a key that a command is about to use, if that is cheaper than sending the commands to its slot.
-    fn maybe_download(&mut self, key: &[u8]) -> Outcome {
-        if self.remote_size(key).is_none() {
+    fn download_if_cheaper(&mut self, key: &[u8]) -> Outcome {
+        if self.remote_key_bytes(key).is_none() {
             return Ok(());
         }
         if self.groups.config.cache.has_copy(key) {
@@ -299,9 +304,10 @@ impl Trial {
             self.read_ahead()?;
         }
         let Some((cost, rounds)) = self.keys[key].remote_cost else { return Ok(()) };
-        // A cached copy does not help a single command, because validating the copy also takes a round trip.
-        let (cache, at) = (&self.groups.config.cache, self.groups.link.context());
-        let earlier = if rounds == 0 { 0 } else { cache.earlier_round_trips(key, cost, at) };
+        // Ignore earlier runs for the key's first command: a cached copy saves nothing then, as validating it is a
+        // round trip.
+        let (cache, at) = (&self.groups.config.cache, self.groups.link.resume_context());
+        let earlier = if rounds == 0 { 0 } else { cache.past_round_trips_for_key(key, cost, at) };
         if cost <= (earlier + rounds + 1) * self.round_trip_cost_bytes()
             && to_usize(cost) < self.free_bytes() / 4
         {
@@ -310,17 +316,17 @@ impl Trial {
         Ok(())
     }
 
-    /// Prefetches the call's next large values, within the read-ahead credit.
+    /// Prefetches the large values of the next keys that the call names, as far as the read-ahead byte budget allows.
     fn read_ahead(&mut self) -> Outcome {
         let bytes_max = (self.groups.config.call_bytes_max / 2).min(self.free_bytes() / 4);
         let keys = self.read_ahead.next_batch(bytes_max as u64, |key| {
             self.keys[key].remote_cost.and_then(|(cost, rounds)| (rounds == 0).then_some(cost))
         });
         let described = self.fetch_key_summaries(keys, VALUE_CHUNK_BYTES as u64)?;
-        described.iter().try_for_each(|(key, found)| self.update_copy(key, found))
+        described.iter().try_for_each(|(key, found)| self.update_local_copy(key, found))
     }
 
-    /// Queries the scratch copies about known keys in one round trip, including values up to `bytes_max`.
+    /// Fetches summaries of known `keys` from the slots' temporary copies in one round trip, with values up to `bytes_max`.
     fn fetch_key_summaries(
         &mut self,
         mut keys: Vec<Vec<u8>>,
@@ -336,7 +342,7 @@ impl Trial {
             push_query(slot_queries, &[QUERY_DESCRIBE_KEY, key, &bytes_max.to_le_bytes()]);
         }
         let replies =
-            self.groups.query(ReadView::Scratch, queries)?.into_iter().flat_map(|(_, it)| it);
+            self.groups.query(ReadSource::Scratch, queries)?.into_iter().flat_map(|(_, it)| it);
         let pairs = keys.into_iter().zip(replies);
         pairs.map(|(key, it)| Ok((key, KeySummary::decode(&it?).ok_or(MALFORMED)?))).collect()
     }
@@ -360,15 +366,15 @@ impl Trial {
     pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Response {
         let keys: Vec<_> = args.keys().collect();
         self.fetch_and_mark_used(database, &keys)?;
-        // A TTL may be wrong if its key was fetched after the run's timestamp, so retry. `TTL` rounds, so it tolerates
-        // 500 ms.
+        // Retry the trial run if the key was fetched after the run's timestamp, because its TTL may then be wrong.
+        // `TTL` rounds to seconds, so it tolerates 500 ms.
         self.groups.is_stale |= match args.id() {
             Id::PTTL | Id::HPTTL | Id::HTTL => self.keys[keys[0]].read_lag_ms > 0,
             Id::TTL => self.keys[keys[0]].read_lag_ms >= 500,
             _ => false,
         };
         let is_large = keys.iter().any(|key| self.keys[*key].is_large);
-        keys.iter().try_for_each(|key| self.maybe_download(key))?;
+        keys.iter().try_for_each(|key| self.download_if_cheaper(key))?;
         let is_move =
             self.is_moving_element && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
         let words =
@@ -380,7 +386,7 @@ impl Trial {
             self.execute_remotely(&keys, &request, !args.command.is_read())
         }?;
         if is_large {
-            self.read_ahead.add_credit(response.len());
+            self.read_ahead.grow_budget(response.len());
         }
         Ok(response)
     }
@@ -392,11 +398,11 @@ impl Trial {
         writes: bool,
     ) -> Response {
         let (ordinal, before) =
-            (self.next_rng_position(keys[0], writes), self.copies.v3_data_bytes());
+            (self.next_rng_position(keys[0], writes), self.key_copies.v3_data_bytes());
         let response =
             self.with_key_copies(keys[0], |space| execute_request(space, ordinal, request))?;
         if writes {
-            self.growth_bytes += self.copies.v3_data_bytes() - before;
+            self.growth_bytes += self.key_copies.v3_data_bytes() - before;
             self.record_write(keys, request, &response, false)?;
         }
         Ok(response)
@@ -414,13 +420,13 @@ impl Trial {
             }
         }
         self.groups.participant(slot).keeps_scratch_copy |= writes;
-        let mut replies = self.query_scratch(keys, queries)?.into_iter();
+        let mut replies = self.query_remote_copy(keys, queries)?.into_iter();
         let response = replies.next().ok_or(MALFORMED)??;
         for (key, described) in keys.iter().zip(replies) {
             let found = KeySummary::decode(&described?).ok_or(MALFORMED)?;
-            let before = self.remote_size(key).unwrap_or(found.size);
+            let before = self.remote_key_bytes(key).unwrap_or(found.size);
             self.growth_bytes += found.size.cast_signed() - before.cast_signed();
-            self.update_copy(key, &found)?;
+            self.update_local_copy(key, &found)?;
         }
         if writes {
             self.record_write(keys, request, &response, true)?;
@@ -428,7 +434,8 @@ impl Trial {
         Ok(response)
     }
 
-    /// Returns the ordinal that selects a command's random numbers. For a write, that is its index among its slot's writes.
+    /// Returns the number that selects a command's random sequence. For a write it is the index among its slot's
+    /// writes, as at commit.
     fn next_rng_position(&mut self, key: &[u8], writes: bool) -> u64 {
         self.read_count += 1;
         if writes {
@@ -451,31 +458,31 @@ impl Trial {
         self.check_memory(0)
     }
 
-    /// Queues `keys` to be loaded into their slot's scratch copy before its next query.
+    /// Queues requests for the slot of `keys` to make temporary copies of them, sent before the slot's next query.
     fn queue_key_loads(&mut self, keys: &[&[u8]]) {
         let participant = self.groups.participant(self.groups.slot_of(keys[0]));
         for key in keys {
             let info = self.keys.get_mut(*key).expect("it was met");
-            if !info.is_loaded {
+            if !info.has_remote_copy {
                 let query = [QUERY_LOAD_KEY, key, &info.state_hash.to_le_bytes()];
-                push_query(&mut participant.pending_loads, &query);
-                info.is_loaded = participant.keeps_scratch_copy;
+                push_query(&mut participant.pending_key_loads, &query);
+                info.has_remote_copy = participant.keeps_scratch_copy;
             }
         }
     }
 
     /// Sends queries to the slot that holds the trial run's temporary copy of `keys`.
-    pub(super) fn query_scratch(
+    pub(super) fn query_remote_copy(
         &mut self,
         keys: &[&[u8]],
         queries: Vec<u8>,
     ) -> Result<Vec<Response>, Failure> {
         self.queue_key_loads(keys);
-        Ok(self.groups.query_scratch(self.groups.slot_of(keys[0]), queries)?.0)
+        Ok(self.groups.query_remote_copy(self.groups.slot_of(keys[0]), queries)?.0)
     }
 
-    /// Fetches the next part of a key's value from the scratch copy of `source`'s slot, with the whole value's size (0
-    /// if not reported). `None` if the key does not exist.
+    /// Fetches the next chunk of a key's value from the temporary key copies in `source`'s slot, with the whole value's
+    /// size (0 if not reported). `None` if the key does not exist.
     pub(super) fn fetch_value_chunk(
         &mut self,
         source: &[u8],
@@ -487,23 +494,24 @@ impl Trial {
             self.queue_key_loads(&[source]);
         }
         let query = encode_query(&[QUERY_VALUE_CHUNK, key, &[database]]);
-        let (mut replies, scratch) = self.groups.query_scratch(slot, query)?;
+        let (mut replies, scratch) = self.groups.query_remote_copy(slot, query)?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
-        let part = ValueChunk::take(&mut rest);
-        self.groups.retain_scratch(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
+        let part = ValueChunk::decode(&mut rest);
+        self.groups
+            .track_remote_copy(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
         Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
     }
 
     /// Copies a key to the gateway, whatever its size.
     pub(super) fn download_key(&mut self, key: &[u8]) -> Outcome {
-        let Some(cost) = self.remote_size(key) else { return Ok(()) };
+        let Some(cost) = self.remote_key_bytes(key) else { return Ok(()) };
         self.check_memory(to_usize(cost))?;
         let described =
             encode_query(&[QUERY_DESCRIBE_KEY, key, &(VALUE_CHUNK_BYTES as u64).to_le_bytes()]);
-        let response = self.query_scratch(&[key], described)?.pop().ok_or(MALFORMED)??;
+        let response = self.query_remote_copy(&[key], described)?.pop().ok_or(MALFORMED)??;
         let found = KeySummary::decode(&response).ok_or(MALFORMED)?;
-        self.update_copy(key, &found)?;
+        self.update_local_copy(key, &found)?;
         for database in
             (0..DATABASES).filter(|it| !found.has_all_values() && found.db_mask >> it & 1 == 1)
         {
@@ -511,7 +519,7 @@ impl Trial {
             while let Some((part, _)) =
                 self.fetch_value_chunk(key, DatabaseKey { database, key }, is_first)?
             {
-                self.put_chunk(key, database, &part)?;
+                self.store_value_chunk(key, database, &part)?;
                 is_first = false;
                 if part.is_last {
                     break;
@@ -523,54 +531,57 @@ impl Trial {
     }
 
     /// Replaces the gateway's copy of a key with the values that its slot has reported.
-    fn update_copy(&mut self, key: &[u8], found: &KeySummary) -> Outcome {
-        self.drop_copy(key, found.size);
+    fn update_local_copy(&mut self, key: &[u8], found: &KeySummary) -> Outcome {
+        self.drop_local_copy(key, found.size);
         if found.has_all_values() {
             self.key_info_mut(key).remote_cost = None;
             for (database, part) in &found.values {
-                self.put_chunk(key, *database, part)?;
+                self.store_value_chunk(key, *database, part)?;
             }
         }
         self.check_memory(0)
     }
 
     /// Drops the gateway's copy of a key of about `cost` bytes, leaving the key only in its slot's scratch copy.
-    pub(super) fn drop_copy(&mut self, key: &[u8], cost: u64) {
+    pub(super) fn drop_local_copy(&mut self, key: &[u8], cost: u64) {
         let (slot, remote_cost) = (Slot::of_key(key), &mut self.key_info_mut(key).remote_cost);
         if remote_cost.replace((cost, remote_cost.map_or(0, |(_, rounds)| rounds))).is_none() {
             let databases: Vec<_> =
-                self.copies.tables.find_in_dbs(slot, key).map(|it| it.0).collect();
+                self.key_copies.tables.find_in_dbs(slot, key).map(|it| it.0).collect();
             for database in databases {
                 let name = Name { database, ..Name::of_key(key) };
-                self.copies.tables.raw_cursor(slot, name).remove();
+                self.key_copies.tables.raw_cursor(slot, name).remove();
             }
         }
     }
 
-    fn put_chunk(&mut self, key: &[u8], database: u8, part: &ValueChunk) -> Outcome {
+    fn store_value_chunk(&mut self, key: &[u8], database: u8, part: &ValueChunk) -> Outcome {
         run_unmetered(|| {
-            let form = Format::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
+            let form = ValueFormat::validate(part.flags, &part.bytes).ok_or(MALFORMED)?;
             let name = Name { database, ..Name::of_key(key) };
-            let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(key), name);
-            cursor.load_encoded(form, &part.bytes, Meta { version: 0, expiry: part.expiry });
+            let mut cursor = self.key_copies.tables.raw_cursor(Slot::of_key(key), name);
+            cursor.load_encoded(form, &part.bytes, KeyMeta { version: 0, expiry: part.expiry });
             Ok(())
         })
     }
 
     /// Returns the value of a key of which the gateway has a copy.
-    pub(super) fn entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
+    pub(super) fn local_entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
         self.with_key_copies(key, |space| {
             space.in_database(database, |space| space.entry(key).cloned())
         })
     }
 
     fn with_key_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
-        let (context, free_bytes) = (self.context(key), self.free_bytes());
-        context
-            .run_within(keyspace_on(&mut self.copies, run_command, free_bytes).set_slot(key), work)
+        let (context, free_bytes) = (self.execution_context(key), self.free_bytes());
+        context.run_within(
+            keyspace_on(&mut self.key_copies, run_command, free_bytes).set_slot(key),
+            work,
+        )
     }
 
-    /// Encodes each slot's read set: the used keys and their state hashes. Empty if all slots are locked.
+    /// Encodes, for each slot to validate, the keys that the trial run used and their hashes. Empty if all slots are
+    /// locked.
     pub(super) fn read_sets(&self) -> Queries {
         let mut read_sets = Queries::new();
         for key in self.used_keys().filter(|_| !self.groups.has_ranges()) {
@@ -590,16 +601,16 @@ impl Trial {
         for key in &keys {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[QUERY_CHECK_KEY, key]);
         }
-        let by_slot = self.groups.query(ReadView::LatestCommitted, queries)?;
+        let by_slot = self.groups.query(ReadSource::LatestCommitted, queries)?;
         let replies = by_slot.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.iter().zip(replies) {
             let (found, info) = (KeySummary::decode(&response?).ok_or(MALFORMED)?, &self.keys[key]);
-            // A missing key has no version but may have been created and deleted, so the slot's removal stamp is compared.
+            // A missing key has no version but may have existed meanwhile, so check that its slot has removed no key.
             let was_missed = self.database_mask & !info.database_mask != 0;
             if found.hash != info.state_hash
-                || was_missed && found.removal_hash != info.slot_removal_hash
+                || was_missed && found.slot_removal_hash != info.slot_removal_hash
                 || !(found.valid_interval[0]..found.valid_interval[1])
-                    .contains(&self.context(key).now_ms())
+                    .contains(&self.execution_context(key).now_ms())
             {
                 return Ok(false);
             }

@@ -7,14 +7,14 @@ use sunstar_store::table::records::staged_value_name;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_STAGED, ValueChunk};
+use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_UPLOADED_VALUE, ValueChunk};
 use super::participants::{STALE_RUN_ERROR, push_query};
 use super::run::{Trial, run_unmetered};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::transfers::{
-    REMOVE_SOURCE_REQUEST, STAGED_ENCODING, STORE_VALUE_REQUEST,
+    REMOVE_SOURCE_REQUEST, STORE_VALUE_REQUEST, UPLOADED_VALUE_ENCODING,
 };
 
 const OK_REPLY: &[u8] = b"+OK\r\n";
@@ -22,7 +22,7 @@ const OK_REPLY: &[u8] = b"+OK\r\n";
 pub(super) enum ValueLocation<'a> {
     /// The value is held at the gateway. Also carries the current time on the clock that the value's expiries use.
     Local(Option<Entry>, u64),
-    /// The value is in a slot's scratch copy. The fields are a key that selects the slot, and the value's database and key.
+    /// The value is among a slot's temporary key copies. Holds a key of that slot, and the value's database and key.
     Remote(&'a [u8], DatabaseKey<'a>),
 }
 
@@ -55,7 +55,7 @@ pub(super) fn transfer_value(
                 (found.map(|it| it.0).zip(entry.as_ref().map(|it| entry_cost(it).actual)), *now_ms)
             }
             ValueLocation::Remote(key, name) => {
-                (run.fetch_value_chunk(key, *name, is_first)?, run.context(key).now_ms())
+                (run.fetch_value_chunk(key, *name, is_first)?, run.execution_context(key).now_ms())
             }
         };
         let Some((ValueChunk { expiry, flags, is_last, bytes }, cost)) = part else {
@@ -76,7 +76,7 @@ pub(super) fn transfer_value(
             run.groups.is_stale = true;
             return Err(STALE_RUN_ERROR);
         }
-        encoded.encoding = STAGED_ENCODING.to_vec();
+        encoded.encoding = UPLOADED_VALUE_ENCODING.to_vec();
         if is_last {
             run.groups.participant(slot).staged_value_count += 1;
             let value = staged_value_name(run.groups.config.nonce, number);
@@ -92,32 +92,35 @@ pub(super) fn store_value(
     EncodedValue { clock_and_expiry, encoding, value, total_bytes }: EncodedValue,
     args: Args<'_>,
 ) -> Outcome {
-    if encoding == STAGED_ENCODING {
+    if encoding == UPLOADED_VALUE_ENCODING {
         let slot = run.groups.slot_of(target.key);
-        push_query(&mut run.groups.participant(slot).pending_loads, &[QUERY_LOAD_STAGED, &value]);
+        push_query(
+            &mut run.groups.participant(slot).pending_key_loads,
+            &[QUERY_LOAD_UPLOADED_VALUE, &value],
+        );
     }
-    if encoding == STAGED_ENCODING || run.remote_size(target.key).is_some() {
-        run.drop_copy(target.key, total_bytes);
+    if encoding == UPLOADED_VALUE_ENCODING || run.remote_key_bytes(target.key).is_some() {
+        run.drop_local_copy(target.key, total_bytes);
     }
     let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
     let request =
         [STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value];
-    add_planned_write(run, target, &request, args)
+    record_write_for_commit(run, target, &request, args)
 }
 
 pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
-    add_planned_write(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
+    record_write_for_commit(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
 }
 
-/// Adds a write to the commit plan. Its reply is always `OK`, so a remote key needs no round trip.
-fn add_planned_write(
+/// Records a write for the commit. Its reply is always `OK`, so it needs no round trip even for a remote key.
+fn record_write_for_commit(
     run: &mut Trial,
     target: DatabaseKey<'_>,
     head: &[&[u8]],
     args: Args<'_>,
 ) -> Outcome {
     let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
-    if run.remote_size(target.key).is_some() {
+    if run.remote_key_bytes(target.key).is_some() {
         run.record_write(&[target.key], &request, OK_REPLY, false)
     } else {
         run.execute_locally(&[target.key], &request, true).map(drop)

@@ -75,7 +75,7 @@ struct RandomMigration {
     model: KeyValueMap,
     /// The number of distinct keys to choose from.
     key_count: u32,
-    /// The import's ID, and the newest export that it has received or is receiving.
+    /// The ID of the running slot import, and the newest snapshot of the slot that it has received or is receiving.
     current_import: Option<(Index, SlotExport)>,
     remaining_chunks: Option<SlotPieces>,
     is_round_done: bool,
@@ -124,7 +124,7 @@ impl RandomMigration {
             Some((import_id, _)) => target.restart_import(test_slot(), *import_id),
         };
         let import_id = import_id.expect("the slot is not here");
-        let export = self.source.machine.export(test_slot()).expect("served or frozen");
+        let export = self.source.machine.export_slot(test_slot()).expect("served or frozen");
         assert_eq!(export.key_count(), self.model.len() as u64);
         (self.remaining_chunks, self.is_round_done) = (Some(export.all_chunks(import_id)), false);
         self.current_import = Some((import_id, export));
@@ -152,7 +152,7 @@ impl RandomMigration {
         };
         assert!(import.round_done);
         assert_eq!(import.hash, newest.content_hash());
-        let export = self.source.machine.export(test_slot()).expect("served or frozen");
+        let export = self.source.machine.export_slot(test_slot()).expect("served or frozen");
         let round = export.changes_since(newest, *import_id, import.next);
         (self.remaining_chunks, self.is_round_done) = (Some(round), false);
         *newest = export;
@@ -172,7 +172,7 @@ impl RandomMigration {
         self.target.check_invariants();
         self.target.entry().serve_slot(test_slot(), import_id).expect("all of it has come");
         self.source.entry().drop_slot(test_slot(), frozen).expect("frozen");
-        let here = self.target.machine.export(test_slot()).expect("served");
+        let here = self.target.machine.export_slot(test_slot()).expect("served");
         assert_eq!(here.content_hash(), export.content_hash());
         assert_eq!((here.key_count(), here.bytes()), (export.key_count(), export.bytes()));
         for (key, value) in &self.model {
@@ -216,14 +216,14 @@ fn incremental_round_sends_only_changed_keys() {
     for key in 0..5_000 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"a value of some length");
     }
-    let earlier = source.machine.export(test_slot()).expect("served");
+    let earlier = source.machine.export_slot(test_slot()).expect("served");
     let none = earlier.changes_since(&earlier, Index(1), 0).next_piece(1 << 20);
     assert_eq!(none.expect("one without records").len(), 45);
     source.put(b"{tag}7", b"changed");
     source.put(b"{tag}8", b"a value of some length");
     source.execute(Operation::Delete { key: b"{tag}9" });
     source.put(b"{tag}new", b"new");
-    let later = source.machine.export(test_slot()).expect("served");
+    let later = source.machine.export_slot(test_slot()).expect("served");
     let mut round = later.changes_since(&earlier, Index(1), 4);
     let chunk = round.next_piece(1 << 20).expect("the changes");
     assert_eq!(round.next_piece(1 << 20), None);
@@ -232,8 +232,8 @@ fn incremental_round_sends_only_changed_keys() {
     let mut changes: Vec<_> = chunk
         .changes()
         .map(|change| match change {
-            Change::Put { name, value, .. } => (name.key, Some(value)),
-            Change::Remove { name } => (name.key, None),
+            EntryChange::Put { name, value, .. } => (name.key, Some(value)),
+            EntryChange::Remove { name } => (name.key, None),
         })
         .collect();
     changes.sort_unstable();
@@ -253,7 +253,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     source.put(b"{tag}1", b"one");
     let absent = SlotState::Absent;
     let slot = test_slot();
-    assert_eq!(target.machine.export(slot).err().map(state), Some(absent));
+    assert_eq!(target.machine.export_slot(slot).err().map(state), Some(absent));
     assert_eq!(target.entry().freeze_slot(slot).map_err(state), Err(absent));
     assert_eq!(target.entry().serve_slot(slot, Index(1)).map_err(state), Err(absent));
     assert_eq!(target.entry().restart_import(slot, Index(1)).map_err(state), Err(absent));
@@ -271,21 +271,21 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     let missing = Err(SlotError::MigrationIncomplete { slot });
     assert_eq!(target.entry().serve_slot(slot, since), missing);
 
-    // Importing all chunks is not enough while the source has not frozen the slot.
-    let open = source.machine.export(slot).expect("served");
-    target.machine.import_in_entries(&mut open.all_chunks(since), 1);
+    // Even with all chunks imported, the target cannot serve the slot until the source has frozen it.
+    let open = source.machine.export_slot(slot).expect("served");
+    target.machine.import_chunk_per_entry(&mut open.all_chunks(since), 1);
     assert_eq!(target.entry().serve_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
-    let refused = target.machine.export(slot).err().map(state);
+    let refused = target.machine.export_slot(slot).err().map(state);
     assert!(matches!(refused, Some(SlotState::Arriving(_))), "{refused:?}");
 
     let frozen = source.entry().freeze_slot(slot).expect("served");
     assert_eq!(source.entry().freeze_slot(slot), Ok(frozen));
     assert_eq!(source.put(b"{tag}1", b"two"), Status::WrongSlot);
     assert_eq!(source.machine.get(b"{tag}1"), Err(WrongSlot));
-    let last = source.machine.export(slot).expect("frozen");
+    let last = source.machine.export_slot(slot).expect("frozen");
     let SlotState::Arriving(import) = target.machine.slot_state(slot) else { panic!("arriving") };
-    target.machine.import_in_entries(&mut last.changes_since(&open, since, import.next), 1);
+    target.machine.import_chunk_per_entry(&mut last.changes_since(&open, since, import.next), 1);
     target.entry().serve_slot(slot, since).expect("it has arrived");
     assert_eq!(target.entry().serve_slot(slot, since), Ok(()));
     assert_eq!(target.machine.get(b"{tag}1"), Ok(Some(&b"one"[..])));
@@ -308,7 +308,7 @@ fn only_the_next_expected_chunk_is_imported() {
     }
     let slot = test_slot();
     let since = target.entry().begin_import(slot).expect("absent");
-    let earlier = source.machine.export(slot).expect("served");
+    let earlier = source.machine.export_slot(slot).expect("served");
     let mut chunks = earlier.all_chunks(since);
     let chunks: Vec<Vec<u8>> = std::iter::from_fn(|| chunks.next_piece(300)).collect();
     let early = SlotError::TooEarly { slot, expected: 0, found: 1 };
@@ -317,7 +317,7 @@ fn only_the_next_expected_chunk_is_imported() {
 
     // Chunks are rejected if they belong to another round, import or slot, or are truncated.
     source.put(b"{tag}1", b"changed");
-    let later = source.machine.export(slot).expect("served");
+    let later = source.machine.export_slot(slot).expect("served");
     let later_chunk = later.changes_since(&earlier, since, 1).next_piece(200).expect("a piece");
     let other = SlotError::WrongTransferRound { slot, number: 1 };
     assert_eq!(target.entry().import_chunk(&later_chunk), Err(other));
@@ -340,13 +340,13 @@ fn only_the_next_expected_chunk_is_imported() {
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
     let since = target.entry().restart_import(slot, since).expect("under way");
     assert_eq!(target.machine.key_count(), 0);
-    target.machine.import_in_entries(&mut later.all_chunks(since), 200);
+    target.machine.import_chunk_per_entry(&mut later.all_chunks(since), 200);
     target.check_invariants();
 
     // Content that differs from the source's is not served, even after the final round.
     source.entry().freeze_slot(slot).expect("served");
     let since = target.entry().restart_import(slot, since).expect("under way");
-    let mut whole = source.machine.export(slot).expect("frozen").all_chunks(since);
+    let mut whole = source.machine.export_slot(slot).expect("frozen").all_chunks(since);
     let whole = whole.next_piece(1 << 20).expect("all of it");
     let import = target.entry().import_chunk(&whole[..45]).expect("a shorter one");
     assert!(import.round_done && import.is_final);
@@ -364,8 +364,8 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     assert_eq!(refused.status, Status::WrongSlot);
     let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
         let import_id = to.entry().begin_import(slot).expect("absent");
-        let export = from.machine.export(slot).expect("frozen");
-        to.machine.import_in_entries(&mut export.all_chunks(import_id), 100);
+        let export = from.machine.export_slot(slot).expect("frozen");
+        to.machine.import_chunk_per_entry(&mut export.all_chunks(import_id), 100);
         to.entry().serve_slot(slot, import_id).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };

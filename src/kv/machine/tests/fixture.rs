@@ -21,15 +21,15 @@ impl Machine {
         restore(self.group(), &snapshot_chunks(&mut self.snapshot(), chunk_bytes))
     }
 
-    /// Imports a round of a slot migration within the current log entry.
+    /// Imports all chunks of one copy pass of a slot migration within the current log entry.
     pub(crate) fn import_all(&mut self, mut round: SlotPieces, chunk_bytes: usize) {
         while let Some(chunk) = round.next_piece(chunk_bytes) {
             self.import_chunk(&chunk).expect("the chunks are in order");
         }
     }
 
-    /// Imports a round of a slot migration, with one log entry per chunk.
-    pub(crate) fn import_in_entries(&mut self, round: &mut SlotPieces, chunk_bytes: usize) {
+    /// Imports all chunks of one copy pass of a slot migration, each in its own log entry.
+    pub(crate) fn import_chunk_per_entry(&mut self, round: &mut SlotPieces, chunk_bytes: usize) {
         while let Some(chunk) = round.next_piece(chunk_bytes) {
             let (_, _, time) = self.applied();
             self.begin_next_entry(time).import_chunk(&chunk).expect("the chunks are in order");
@@ -40,25 +40,26 @@ impl Machine {
     pub(crate) fn use_entry_limit_for_reads(&mut self) {
         let bytes = self.tables().memory();
         let budget = MemoryBudget::new(self.memory_limits.size_limit, &self.limits, bytes, 0);
-        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (budget, bytes);
+        (self.state_mut().read_memory_budget, self.state_mut().read_reply_bytes_max) =
+            (budget, bytes);
     }
 
-    /// Takes the largest memory requirement of the stopped commands, in bytes.
+    /// Takes the largest memory requirement, in bytes, of the commands that were rolled back for lack of memory.
     pub(crate) fn take_needed_memory_bytes(&mut self) -> Option<u64> {
-        self.take_memory_need().map(|need| need.bytes)
+        self.take_required_memory().map(|need| need.bytes)
     }
 
     /// Like [`Self::call`], with chunked replies enabled if `owner` is given.
     ///
     /// # Errors
     /// As [`Self::call`].
-    pub(crate) fn call_with_owner(
+    pub(crate) fn call_with_chunk_owner(
         &self,
         owner: Option<Owner>,
         slot: Slot,
         call: &[u8],
     ) -> Result<(Status, Vec<u8>), WrongSlot> {
-        let answer = self.answer_call(owner, slot, call);
+        let answer = self.execute_read(owner, slot, call);
         if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
     }
 }

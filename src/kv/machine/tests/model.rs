@@ -6,7 +6,7 @@ use sunstar_base::limits::{LONG_VALUE_MAX, SESSION_WINDOW_MAX};
 use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
 use crate::{
-    Answer, Command, Import, Machine, Operation, Position, SESSION_IDLE_MAX, SessionError,
+    Answer, Command, ImportProgress, Machine, Operation, Position, SESSION_IDLE_MAX, SessionError,
     SlotCounts, SlotState, Status,
 };
 
@@ -111,7 +111,8 @@ pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
         Event::FreezeSlot(slot) => Output::SlotOpResult(machine.freeze_slot(*slot).is_ok()),
         Event::DropSlot(slot) => {
             let migration_id = match machine.slot_state(*slot) {
-                SlotState::Frozen { log_index: id } | SlotState::Arriving(Import { id, .. }) => id,
+                SlotState::Frozen { log_index: id }
+                | SlotState::Arriving(ImportProgress { id, .. }) => id,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
             Output::SlotOpResult(machine.drop_slot(*slot, migration_id).is_ok())
@@ -129,7 +130,9 @@ pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
 
 /// Completes the import of `slot` from a temporary source group that holds `content`.
 fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, Vec<u8>>) -> bool {
-    let SlotState::Arriving(Import { id, .. }) = machine.slot_state(slot) else { return false };
+    let SlotState::Arriving(ImportProgress { id, .. }) = machine.slot_state(slot) else {
+        return false;
+    };
     let (mut source, session) =
         Machine::new(GroupId(9), &SlotSet::full()).with_session(WallTime(1));
     let mut batch = source.begin_batch(session, Sequence(1)).expect("open");
@@ -137,7 +140,7 @@ fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, 
         batch.apply_op(0, sequence, Operation::Put { key, value });
     }
     source.freeze_slot(slot).expect("served");
-    machine.import_all(source.export(slot).expect("frozen").all_chunks(id), 50);
+    machine.import_all(source.export_slot(slot).expect("frozen").all_chunks(id), 50);
     machine.serve_slot(slot, id).is_ok()
 }
 
@@ -150,7 +153,7 @@ struct ModelSession {
 
 impl ModelSession {
     /// Answers a command, calling `execute` only if its sequence number is new and within the window.
-    fn answer_once(
+    fn execute_deduplicated(
         &mut self,
         sequence: u64,
         logged_at: Position,
@@ -253,7 +256,7 @@ impl Model {
                         let Some(operation) = owned.operation() else {
                             return new_answer(position_at(position), Status::UnknownCommand);
                         };
-                        state.answer_once(sequence.0, position_at(position), || {
+                        state.execute_deduplicated(sequence.0, position_at(position), || {
                             self.apply_operation(operation)
                         })
                     });
@@ -343,7 +346,7 @@ impl Model {
             match owned.operation() {
                 None => new_answer(logged_at, Status::UnknownCommand),
                 Some(_) if !all_known => new_answer(logged_at, Status::Aborted),
-                Some(_) => session.answer_once(sequence.0, logged_at, || outcome),
+                Some(_) => session.execute_deduplicated(sequence.0, logged_at, || outcome),
             }
         });
         answers.collect()

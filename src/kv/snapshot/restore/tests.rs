@@ -66,13 +66,13 @@ fn encode_record(kind: u8, words: &[u64]) -> Vec<u8> {
     [kind].into_iter().chain(words).collect()
 }
 
-fn bare_header() -> Vec<u8> {
+fn header_record() -> Vec<u8> {
     snapshot_bytes()[..48].to_vec()
 }
 
 /// Returns the header record, followed by a record that marks all slots as served.
 fn header_records() -> Vec<u8> {
-    [bare_header(), served(0, 16_383)].concat()
+    [header_record(), served(0, 16_383)].concat()
 }
 
 fn result_record(sequence: u64, status: u8) -> Vec<u8> {
@@ -159,7 +159,7 @@ fn metadata_record(bytes: usize) -> Vec<u8> {
 
 #[test]
 fn metadata_must_be_split_canonically() {
-    let (header, end) = (bare_header(), end_record(0, 0));
+    let (header, end) = (header_record(), end_record(0, 0));
     let (full, part) = (metadata_record(CHUNK_BYTES), metadata_record(5));
     assert_ok(&[&header, &part, &end]);
     assert_ok(&[&header, &full, &full, &part, &served(1, 2), &end]);
@@ -199,7 +199,7 @@ fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
 
 #[test]
 fn each_slot_has_one_state() {
-    let (header, end) = (bare_header(), end_record(0, 0));
+    let (header, end) = (header_record(), end_record(0, 0));
     assert_ok(&[
         &header,
         &served(1, 2),

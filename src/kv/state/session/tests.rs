@@ -10,7 +10,7 @@ fn new_session(lowest: u64) -> Session {
     Session::new(SessionId(3), NOW, Sequence(lowest))
 }
 
-fn time_after(span: u64) -> WallTime {
+fn now_plus(span: u64) -> WallTime {
     WallTime(NOW.0 + span)
 }
 
@@ -43,7 +43,7 @@ fn results_are_found_whatever_the_order_they_came_in() {
     assert_eq!(session.begin_batch(Sequence(3), NOW), 2);
     let mut found = Vec::new();
     let mut from = 0;
-    while let Some((position, sequence, result)) = session.result_from(from) {
+    while let Some((position, sequence, result)) = session.first_result_from(from) {
         found.push((sequence.0, result.number));
         from = position + 1;
     }
@@ -90,11 +90,11 @@ fn a_full_table_takes_a_session_once_others_are_idle() {
         assert_eq!(sessions.open(SessionId(id), None, NOW), Ok(()));
     }
     let next = SessionId(SESSIONS_MAX as u64);
-    assert_eq!(sessions.open(next, None, time_after(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
+    assert_eq!(sessions.open(next, None, now_plus(SESSION_IDLE_MAX.0)), Err(SessionError::Full));
 
-    let used = sessions.begin_batch(SessionId(7), Sequence(1), time_after(5)).map(|_| ());
+    let used = sessions.begin_batch(SessionId(7), Sequence(1), now_plus(5)).map(|_| ());
     assert_eq!(used, Ok(()));
-    assert_eq!(sessions.open(next, None, time_after(SESSION_IDLE_MAX.0 + 1)), Ok(()));
+    assert_eq!(sessions.open(next, None, now_plus(SESSION_IDLE_MAX.0 + 1)), Ok(()));
     let open: Vec<u64> = sessions.list.iter().map(|(id, _)| id.0).collect();
     assert_eq!(open, [7, next.0]);
     let expired = sessions.begin_batch(SessionId(8), Sequence(1), NOW).map(|_| ());

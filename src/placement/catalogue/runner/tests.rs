@@ -36,7 +36,7 @@ struct Backup {
     listed_at: Option<(u64, u64)>,
     was_complete: bool,
     /// The disk and number of each of the backup's files. Disk 0 is the network share or the bucket.
-    parts: BTreeSet<(u64, u64)>,
+    files: BTreeSet<(u64, u64)>,
     /// Whether a file is damaged or the backup captured an unfinished restore. Verification detects both.
     is_corrupt: bool,
     /// Whether an injected fault has destroyed files of the backup.
@@ -58,38 +58,38 @@ struct World {
     unmounted_nodes: BTreeSet<NodeId>,
     busy_nodes: BTreeSet<NodeId>,
     /// The number of faults that have destroyed backup files.
-    loss_count: u64,
+    file_loss_count: u64,
     events: BTreeSet<String>,
-    /// Counts the calls of the store and the shard master.
+    /// The number of requests made so far to the backup store and the shard master.
     request_count: u64,
-    /// The number of the request that fails, and of the request whose listing omits a file; 0 disables the fault.
-    failing_call: u64,
-    short_listing_call: u64,
+    /// The `request_count` at which a request fails, and at which a listing omits a file; 0 disables each fault.
+    failing_request: u64,
+    partial_listing_request: u64,
     /// The location of a backup whose size lookup always fails.
     unreadable_backup: Option<String>,
     /// The source of a restore that was interrupted.
     restore_source: Option<String>,
-    restore_changes: u64,
+    restore_state_changes: u64,
 }
 
-/// One node's access to the model, for one round of backup work.
-struct Worker<'a> {
+/// One node's access to the mock backup store and shard master, for one run of its backup tasks.
+struct MockBackupAccess<'a> {
     world: &'a mut World,
     node: NodeId,
     is_dead: bool,
-    /// [`World::loss_count`] when this worker last verified a backup.
-    losses_seen: Option<u64>,
-    /// [`World::restore_changes`] when this worker started.
+    /// [`World::file_loss_count`] (faults that destroyed files) when this node last verified a backup.
+    file_losses_seen: Option<u64>,
+    /// The value of [`World::restore_state_changes`] when the node began this round of backup work.
     restore_changes_seen: u64,
 }
 
 impl Backup {
-    fn parts_on(&self, disk: u64) -> u64 {
-        self.parts.iter().filter(|it| it.0 == disk).count() as u64
+    fn file_count_on_disk(&self, disk: u64) -> u64 {
+        self.files.iter().filter(|it| it.0 == disk).count() as u64
     }
 
     fn is_intact(&self) -> bool {
-        !self.is_corrupt && (0..=3).any(|disk| self.parts_on(disk) == FILES_PER_BACKUP)
+        !self.is_corrupt && (0..=3).any(|disk| self.file_count_on_disk(disk) == FILES_PER_BACKUP)
     }
 }
 
@@ -144,9 +144,14 @@ impl World {
     }
 
     fn run_tasks(&mut self, node: NodeId, tasks: &NodeTasks) -> Result<(), BackupFailure> {
-        let restore_changes_seen = self.restore_changes;
-        let mut worker =
-            Worker { restore_changes_seen, world: self, node, is_dead: false, losses_seen: None };
+        let restore_changes_seen = self.restore_state_changes;
+        let mut worker = MockBackupAccess {
+            restore_changes_seen,
+            world: self,
+            node,
+            is_dead: false,
+            file_losses_seen: None,
+        };
         BackupRunner::new(node, &mut worker).run(tasks)
     }
 
@@ -201,17 +206,18 @@ impl World {
 
     fn add_foreign_backup(&mut self) {
         let Some(Schedule { to, .. }) = self.catalogue.schedule.clone() else { return };
-        let parts = (0..self.rng.u64(1..=FILES_PER_BACKUP)).map(|it| (0, it)).collect();
-        self.add_backup(&to, Backup { cluster: OTHER_CLUSTER, parts, ..Backup::default() });
+        let files = (0..self.rng.u64(1..=FILES_PER_BACKUP)).map(|it| (0, it)).collect();
+        self.add_backup(&to, Backup { cluster: OTHER_CLUSTER, files, ..Backup::default() });
     }
 
     /// Simulates a possibly interrupted restore of the newest intact backup on the network share or in the bucket.
     fn restore(&mut self) {
-        let mut present: Vec<_> = self.backups.iter().filter(|it| it.1.parts_on(0) > 0).collect();
+        let mut present: Vec<_> =
+            self.backups.iter().filter(|it| it.1.file_count_on_disk(0) > 0).collect();
         present.sort_by_key(|it| std::cmp::Reverse(it.1.id));
         let stored = |(location, run): (&String, &Backup)| StoredBackup {
             location: location.clone(),
-            identity: run.parts.contains(&(0, 0)).then_some((run.id, run.cluster)),
+            identity: run.files.contains(&(0, 0)).then_some((run.id, run.cluster)),
         };
         let stored: Vec<_> = present.into_iter().map(stored).collect();
         let (earlier, seed) = (self.restore_source.clone(), self.seed);
@@ -223,7 +229,8 @@ impl World {
             BackupFilter { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
         });
         let is_whole = |it: &String| {
-            self.backups[it].is_intact() && self.backups[it].parts_on(0) == FILES_PER_BACKUP
+            self.backups[it].is_intact()
+                && self.backups[it].file_count_on_disk(0) == FILES_PER_BACKUP
         };
         let chosen = candidates.backups.iter().map(|it| it.location.clone()).find(is_whole);
         if earlier.as_ref().is_some_and(is_whole) {
@@ -234,14 +241,14 @@ impl World {
             assert!(is_own, "seed {seed}: {chosen:?}");
         }
         self.restore_source = chosen.filter(|_| self.rng.bool());
-        self.restore_changes += u64::from(self.restore_source != earlier);
+        self.restore_state_changes += u64::from(self.restore_source != earlier);
     }
 
     fn lose_parts(&mut self, is_lost: impl Fn(&String, &(u64, u64)) -> bool) {
-        self.loss_count += 1;
+        self.file_loss_count += 1;
         for (location, run) in &mut self.backups {
-            run.is_damaged |= run.parts.iter().any(|part| is_lost(location, part));
-            run.parts.retain(|part| !is_lost(location, part));
+            run.is_damaged |= run.files.iter().any(|part| is_lost(location, part));
+            run.files.retain(|part| !is_lost(location, part));
         }
     }
 
@@ -250,7 +257,7 @@ impl World {
     }
 }
 
-impl Worker<'_> {
+impl MockBackupAccess<'_> {
     /// Advances time and injects faults before a request. Returns the disk that this node now sees.
     fn begin_request(&mut self) -> Result<u64, String> {
         let world = &mut *self.world;
@@ -261,7 +268,7 @@ impl Worker<'_> {
             self.is_dead = world.rng.u32(..200) == 0;
         }
         if self.is_dead
-            || world.request_count == world.failing_call
+            || world.request_count == world.failing_request
             || world.has_faults && world.rng.u32(..100) == 0
         {
             return Err("it fails".to_owned());
@@ -276,19 +283,19 @@ impl Worker<'_> {
     }
 
     /// Asserts that a backup being deleted has an intact successor, unless files were lost since the verification.
-    fn check_superseded(&self, location: &str) {
-        let World { backups, loss_count, seed, .. } = &*self.world;
+    fn assert_has_newer_backup(&self, location: &str) {
+        let World { backups, file_loss_count, seed, .. } = &*self.world;
         let run = &backups[location];
         assert_eq!(run.cluster, OWN_CLUSTER, "seed {seed}: {location}");
         // A restore may choose a backup whose deletion is already decided.
         let is_source = self.world.restore_source.as_deref() == Some(location)
-            && self.restore_changes_seen == self.world.restore_changes;
+            && self.restore_changes_seen == self.world.restore_state_changes;
         assert!(!is_source, "seed {seed}: a restore needs {location}");
         let is_later = |it: &Backup| {
             it.listed_at.zip(run.listed_at).is_some_and(|(a, b)| a.0 > b.0 && a.1 == b.1)
         };
         let has_successor = backups.values().any(|it| is_later(it) && it.is_intact());
-        let is_excused = self.losses_seen.is_some_and(|at| at < *loss_count);
+        let is_excused = self.file_losses_seen.is_some_and(|at| at < *file_loss_count);
         assert!(
             !run.is_intact() || !run.was_complete || has_successor || is_excused,
             "seed {seed}: {location} is the newest sound backup of its schedule"
@@ -296,7 +303,7 @@ impl Worker<'_> {
     }
 }
 
-impl BackupAccess for Worker<'_> {
+impl BackupAccess for MockBackupAccess<'_> {
     fn catalogue(&mut self) -> Result<Catalogue, String> {
         self.begin_request().map(|_| self.world.catalogue.clone())
     }
@@ -325,7 +332,7 @@ impl BackupAccess for Worker<'_> {
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
         for number in 0..FILES_PER_BACKUP {
             let disk = self.begin_request()?;
-            self.backup_mut(location).parts.insert((disk, number));
+            self.backup_mut(location).files.insert((disk, number));
         }
         self.backup_mut(location).is_corrupt = self.world.restore_source.is_some()
             || self.world.has_faults && self.world.rng.u32(..15) == 0;
@@ -335,10 +342,10 @@ impl BackupAccess for Worker<'_> {
     fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
         let disk = self.begin_request()?;
         let run = self.backup_mut(location);
-        if run.is_corrupt || run.parts_on(disk) < FILES_PER_BACKUP {
+        if run.is_corrupt || run.file_count_on_disk(disk) < FILES_PER_BACKUP {
             return Ok(Some("it is damaged".to_owned()));
         }
-        self.losses_seen = Some(self.world.loss_count);
+        self.file_losses_seen = Some(self.world.file_loss_count);
         Ok(None)
     }
 
@@ -347,15 +354,15 @@ impl BackupAccess for Worker<'_> {
         if self.world.unreadable_backup.as_deref() == Some(location) {
             return Err("it is unreadable".to_owned());
         }
-        let hidden = u64::from(self.world.request_count == self.world.short_listing_call);
-        Ok(self.backup_mut(location).parts_on(disk).saturating_sub(hidden))
+        let hidden = u64::from(self.world.request_count == self.world.partial_listing_request);
+        Ok(self.backup_mut(location).file_count_on_disk(disk).saturating_sub(hidden))
     }
 
     fn delete(&mut self, location: &str) -> Result<(), String> {
         for number in (0..FILES_PER_BACKUP).rev() {
             let disk = self.begin_request()?;
-            self.check_superseded(location);
-            self.backup_mut(location).parts.remove(&(disk, number));
+            self.assert_has_newer_backup(location);
+            self.backup_mut(location).files.remove(&(disk, number));
             self.world.check_listed_are_intact();
         }
         Ok(())
@@ -383,7 +390,7 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
         world.set_schedule("a", 2, 0);
         for node in NODE_IDS {
             if let Err(failure) = world.run_node(node, true) {
-                let is_excused = failure.misses_backups && storage != Storage::Bucket;
+                let is_excused = failure.backups_are_missing && storage != Storage::Bucket;
                 assert!(is_excused, "seed {seed}: {failure:?}");
                 continue;
             }
@@ -426,10 +433,10 @@ fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
     let mut world = world_with_backups(Storage::NetworkShare, 2, &[1, 1, 1]);
     let (before, node) = (world.catalogue.clone(), NodeId(2));
     world.unmounted_nodes.extend(NODE_IDS);
-    assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
+    assert!(world.run_node(NodeId(1), true).unwrap_err().backups_are_missing);
     let tasks =
         NodeTasks { back_up: Some(String::new()), doubts_directory: true, ..NodeTasks::default() };
-    assert!(!world.run_tasks(node, &tasks).unwrap_err().misses_backups);
+    assert!(!world.run_tasks(node, &tasks).unwrap_err().backups_are_missing);
     assert_eq!((&world.catalogue, world.backups.len()), (&before, 3));
     world.unmounted_nodes.clear();
     world.run_node(NodeId(1), true).unwrap();
@@ -470,8 +477,8 @@ fn a_schedule_that_keeps_all_lists_only_the_newest() {
     for random in 1..KEPT_BACKUPS_MAX {
         let location =
             BackupName::next_after(&[], "2026-01-02T00:00:00.000Z", random).path_in("s3://b/a");
-        let parts = (0..FILES_PER_BACKUP).map(|it| (0, it)).collect();
-        world.backups.insert(location.clone(), Backup { parts, ..Backup::default() });
+        let files = (0..FILES_PER_BACKUP).map(|it| (0, it)).collect();
+        world.backups.insert(location.clone(), Backup { files, ..Backup::default() });
         world.catalogue.backups.push(BackupEntry { location, ..first.clone() });
     }
     world.run_node(NodeId(1), true).unwrap();
@@ -503,8 +510,11 @@ fn an_error_or_a_short_listing_at_any_call_costs_no_backup() {
             for call in 1..1_000 {
                 let mut world = world_with_backups(storage, keep, &[1, 1, 1]);
                 let (before, at) = (world.catalogue.backups.clone(), world.request_count + call);
-                *(if is_short { &mut world.short_listing_call } else { &mut world.failing_call }) =
-                    at;
+                *(if is_short {
+                    &mut world.partial_listing_request
+                } else {
+                    &mut world.failing_request
+                }) = at;
                 _ = world.run_node(NodeId(1), true);
                 let case = format!("{storage:?}, keep {keep}, call {call}, short: {is_short}");
                 assert!(world.catalogue.complete_backups().count() >= 3, "{case}");

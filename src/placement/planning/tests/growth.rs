@@ -8,13 +8,14 @@ const GIB: u64 = 1 << 30;
 impl World {
     /// Creates a cluster that starts with all slots in one group. `mebibytes` gives each node's memory.
     pub(super) fn with_gathered_slots(mebibytes: &[u64], zones: u64) -> Self {
-        let mut world = Self::initial(mebibytes.len() as u64, zones);
+        let mut world = Self::with_initial_map(mebibytes.len() as u64, zones);
         for (state, size) in world.reports.values_mut().zip(mebibytes) {
             state.memory = size << 20;
         }
-        world.set_policy(Overrides::for_new_cluster(true)).unwrap();
-        let (master, settled_groups) = (&world.master, &BTreeSet::new());
-        let view = MasterView { master, version: world.version, leader: NodeId(1), settled_groups };
+        world.set_policy(PolicyOverrides::for_new_cluster(true)).unwrap();
+        let (master, converged_groups) = (&world.master, &BTreeSet::new());
+        let view =
+            MasterView { master, version: world.version, leader: NodeId(1), converged_groups };
         let command = world.supervisor.layout_command(Time(0), view, Layout::New).unwrap();
         world.apply(&command).unwrap();
         world
@@ -32,7 +33,7 @@ impl World {
 
     /// Submits an operator's command. If it is accepted, applies it and checks the result.
     fn submit(&mut self, command: Command) -> Result<(), SafetyViolation> {
-        self.request(&Request {
+        self.request(&OperatorRequest {
             command,
             time: self.now(),
             is_forced: false,
@@ -40,16 +41,16 @@ impl World {
         })
     }
 
-    fn request(&mut self, request: &Request) -> Result<(), SafetyViolation> {
+    fn request(&mut self, request: &OperatorRequest) -> Result<(), SafetyViolation> {
         let command = loop {
             let (now, down) = (self.now(), &self.down_since.keys().copied().collect());
-            let (master, settled_groups) = (&self.master, &BTreeSet::new());
+            let (master, converged_groups) = (&self.master, &BTreeSet::new());
             let view =
-                MasterView { master, version: self.version, leader: NodeId(1), settled_groups };
-            match self.supervisor.admit(now, view, down, request) {
-                Verdict::Admitted(command) => break command,
-                Verdict::Refused(violation) => return Err(violation),
-                Verdict::Deferred => self.steps = self.run(2),
+                MasterView { master, version: self.version, leader: NodeId(1), converged_groups };
+            match self.supervisor.admit_request(now, view, down, request) {
+                AdmissionVerdict::Admitted(command) => break command,
+                AdmissionVerdict::Refused(violation) => return Err(violation),
+                AdmissionVerdict::Deferred => self.step_descriptions = self.run(2),
             }
         };
         let (before, held, policy) =
@@ -77,15 +78,19 @@ impl World {
             (Command::AddNodeIn(node_info(id), zone.to_owned()), mebibytes << 20);
         self.start(id, zone);
         self.report(id).memory = memory;
-        let request =
-            Request { command, time: self.now(), is_forced: false, new_node_memory: Some(memory) };
+        let request = OperatorRequest {
+            command,
+            time: self.now(),
+            is_forced: false,
+            new_node_memory: Some(memory),
+        };
         let result = self.request(&request);
         self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
         result
     }
 
     /// Lowers `--replicas` to one. The nodes delete the surplus replicas only after `seconds`.
-    fn drop_replicas(&mut self, seconds: u64) {
+    fn reduce_to_one_replica(&mut self, seconds: u64) {
         let (before, sizes) = (self.master.latest().clone(), self.group_sizes());
         self.submit(set_replicas(1)).unwrap();
         self.leftover_replicas = (Vec::new(), self.now_s + seconds);
@@ -106,7 +111,7 @@ impl World {
         self.master.latest().owning_groups().len()
     }
 
-    fn fullest_percent(&self) -> u64 {
+    fn fullest_node_percent(&self) -> u64 {
         let usage = self.bytes_by_node();
         usage.iter().map(|(node, bytes)| bytes * 100 / self.reports[node].memory).max().unwrap()
     }
@@ -117,7 +122,7 @@ impl World {
 }
 
 fn set_replicas(count: u8) -> Command {
-    let settings = Overrides { replicas: Some(count), ..Overrides::default() };
+    let settings = PolicyOverrides { replicas: Some(count), ..PolicyOverrides::default() };
     Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
 }
 
@@ -154,7 +159,7 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
 fn a_node_that_is_nearly_full_is_relieved_at_the_first_report() {
     let mut world = World::with_gathered_slots(&[1_100; 4], 0);
     assert_eq!(world.run(2).len(), 1);
-    assert!(world.fullest_percent() < 76, "{}%", world.fullest_percent());
+    assert!(world.fullest_node_percent() < 76, "{}%", world.fullest_node_percent());
 }
 
 #[test]
@@ -162,7 +167,7 @@ fn before_version_6_keys_spread_one_step_at_a_time() {
     let mut world = World::with_gathered_slots(&[1_900; 3], 0);
     world.version = ClusterVersion::FIFTH;
     world.add_node(4, 1_900, "").unwrap();
-    assert!(world.converge().len() > 2 && world.fullest_percent() <= 50);
+    assert!(world.converge().len() > 2 && world.fullest_node_percent() <= 50);
 }
 
 #[test]
@@ -176,7 +181,7 @@ fn a_just_emptied_node_takes_slots_from_full_nodes() {
     let mut world = World::with_gathered_slots(&[1_280, 1_280, 1_280, 1_920], 0);
     world.run(20);
     assert!(
-        world.bytes_by_node().len() == 4 && world.fullest_percent() < 62,
+        world.bytes_by_node().len() == 4 && world.fullest_node_percent() < 62,
         "{:?}",
         world.bytes_by_node()
     );
@@ -235,9 +240,14 @@ fn an_oversized_change_is_rejected_unless_forced() {
         ));
         let command = set_replicas(5);
         world
-            .request(&Request { command, time: Time(0), is_forced: true, new_node_memory: None })
+            .request(&OperatorRequest {
+                command,
+                time: Time(0),
+                is_forced: true,
+                new_node_memory: None,
+            })
             .unwrap();
-        assert_eq!(world.fullest_percent(), 102);
+        assert_eq!(world.fullest_node_percent(), 102);
     }
 }
 
@@ -259,7 +269,7 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
         world.converge();
         let mut groups = world.map().all_groups();
         assert!(groups.all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3))));
-        assert!(world.fullest_percent() < 80, "{:?}", world.bytes_by_node());
+        assert!(world.fullest_node_percent() < 80, "{:?}", world.bytes_by_node());
     }
 }
 
@@ -267,7 +277,7 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
 fn a_reassigned_leftover_replica_is_counted_once() {
     for mebibytes in [&[1_400; 3][..], &[900; 5]] {
         let mut world = World::converged_with_memory(mebibytes);
-        world.drop_replicas(u64::MAX / 2);
+        world.reduce_to_one_replica(u64::MAX / 2);
         assert_eq!(world.submit(set_replicas(3)), Ok(()), "{mebibytes:?}");
     }
 }
@@ -382,7 +392,12 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     let command = Command::Arrange(Layout::Pinned);
     assert!(matches!(world.submit(command.clone()), Err(SafetyViolation::UnknownSize(_))));
     world
-        .request(&Request { command, time: world.now(), is_forced: true, new_node_memory: None })
+        .request(&OperatorRequest {
+            command,
+            time: world.now(),
+            is_forced: true,
+            new_node_memory: None,
+        })
         .unwrap();
     assert_eq!(world.owner_count(), 1);
 }
@@ -390,7 +405,9 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
 #[test]
 fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
     let (mut world, quorumless) = world_with_dead_spares();
-    world.set_policy(Overrides { replace_after_s: Some(1), ..Overrides::default() }).unwrap();
+    world
+        .set_policy(PolicyOverrides { replace_after_s: Some(1), ..PolicyOverrides::default() })
+        .unwrap();
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
     for command in world.master.successors(&quorumless, &up) {
@@ -443,11 +460,15 @@ fn a_loading_group_does_not_count_as_empty() {
     world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let command = Command::Drain(NodeId(1));
-    let request = Request { command, time: Time(0), is_forced: false, new_node_memory: None };
-    let (master, settled_groups) = (&world.master, &BTreeSet::new());
-    let view = MasterView { master, version: world.version, leader: NodeId(1), settled_groups };
+    let request =
+        OperatorRequest { command, time: Time(0), is_forced: false, new_node_memory: None };
+    let (master, converged_groups) = (&world.master, &BTreeSet::new());
+    let view = MasterView { master, version: world.version, leader: NodeId(1), converged_groups };
     let now = world.now();
-    assert_eq!(world.supervisor.admit(now, view, &BTreeSet::new(), &request), Verdict::Deferred);
+    assert_eq!(
+        world.supervisor.admit_request(now, view, &BTreeSet::new(), &request),
+        AdmissionVerdict::Deferred
+    );
     world.reports.values_mut().for_each(|state| state.partial.clear());
     assert!(matches!(world.request(&request), Err(SafetyViolation::TooFull { .. })));
 }
@@ -495,7 +516,7 @@ fn apply_random_event(
 fn fill_to_percent(world: &mut World, percent: u64) {
     world.unreported_groups.clear();
     world.fill_percent = 1_000;
-    world.fill_percent = (1_000 * percent / (world.fullest_percent() + 1)).max(1);
+    world.fill_percent = (1_000 * percent / (world.fullest_node_percent() + 1)).max(1);
     world.run(2);
 }
 
@@ -511,7 +532,9 @@ fn random_changes_stay_safe_and_converge() {
         if random.bool() {
             world.slot_usage = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
         }
-        world.set_policy(Overrides { replace_after_s: Some(10), ..Overrides::default() }).unwrap();
+        world
+            .set_policy(PolicyOverrides { replace_after_s: Some(10), ..PolicyOverrides::default() })
+            .unwrap();
         fill_to_percent(&mut world, random.u64(10..=90));
         for _ in 0..16 {
             match apply_random_event(&mut world, &mut random, zones) {

@@ -28,7 +28,7 @@ fn a_large_id_jump_clears_the_window() {
 
 #[test]
 fn request_ids_are_tracked_per_sender_restart() {
-    let mut forwarding = Forwarding::new(0, Term(0));
+    let mut forwarding = ProposalForwarding::new(0, Term(0));
     let later_run = 5 << RUN_ID_SHIFT;
     assert!(forwarding.record_if_new(NodeId(1), later_run | 3));
     assert!(forwarding.record_if_new(NodeId(1), 3), "numbers may begin lower in the next life");
@@ -40,19 +40,19 @@ fn request_ids_are_tracked_per_sender_restart() {
 
 #[test]
 fn the_least_recently_active_sender_is_evicted() {
-    let mut forwarding = Forwarding::new(0, Term(0));
-    for run in 0..SENDER_RUNS_MAX as u64 {
+    let mut forwarding = ProposalForwarding::new(0, Term(0));
+    for run in 0..TRACKED_SENDERS_MAX as u64 {
         assert!(forwarding.record_if_new(NodeId(1), run << RUN_ID_SHIFT));
     }
     assert!(!forwarding.record_if_new(NodeId(1), 0), "and is now the most recent");
     assert!(forwarding.record_if_new(NodeId(2), 1));
-    assert_eq!(forwarding.seen_requests.len(), SENDER_RUNS_MAX);
+    assert_eq!(forwarding.seen_requests.len(), TRACKED_SENDERS_MAX);
     assert!(!forwarding.record_if_new(NodeId(1), 0), "the second was forgotten instead");
 }
 
 #[test]
 fn a_response_matches_one_request_to_its_leader() {
-    let mut forwarding = Forwarding::new(10, Term(0));
+    let mut forwarding = ProposalForwarding::new(10, Term(0));
     let waiter = |context| Waiter::new(context, WaitFor::Committed);
     let first = forwarding.add_pending(NodeId(2), waiter(1), Time(5));
     let second = forwarding.add_pending(NodeId(3), waiter(2), Time(6));
@@ -60,10 +60,10 @@ fn a_response_matches_one_request_to_its_leader() {
     assert_eq!(forwarding.take_waiter(NodeId(2), first).map(|w| w.context), Some(1));
     assert!(forwarding.take_waiter(NodeId(2), first).is_none(), "twice");
     let mut output = Output::default();
-    forwarding.reset(NodeId(2), &mut output);
-    forwarding.expire(Time(5), &mut output);
+    forwarding.abandon_requests_to(NodeId(2), &mut output);
+    forwarding.expire_requests(Time(5), &mut output);
     assert!(output.outcomes.is_empty());
-    forwarding.reset(NodeId(3), &mut output);
+    forwarding.abandon_requests_to(NodeId(3), &mut output);
     assert_eq!(output.outcomes, [(2, Outcome::Unknown)]);
     assert!(forwarding.take_waiter(NodeId(3), second).is_none());
 }

@@ -95,12 +95,12 @@ fn unapplied_entries_are_bounded_in_bytes() {
     };
     assert_eq!(emit(&mut log, two), [1, 2]);
     assert_eq!(emit(&mut log, two), [0; 0], "nothing is applied yet");
-    assert!(log.applied_to(Index(1)) && !log.applied_to(Index(1)));
+    assert!(log.advance_applied(Index(1)) && !log.advance_applied(Index(1)));
     assert_eq!(emit(&mut log, two), [3]);
     assert_eq!(emit(&mut log, 0), [0; 0]);
-    assert!(log.applied_to(Index(3)));
+    assert!(log.advance_applied(Index(3)));
     assert_eq!(emit(&mut log, 0), [4], "one at least");
-    assert!(!log.applied_to(Index(2)), "an old completion is no news");
+    assert!(!log.advance_applied(Index(2)), "an old completion is no news");
 }
 
 #[test]
@@ -109,14 +109,14 @@ fn applying_an_entry_that_was_not_emitted_panics() {
     let mut log = log_with_terms(0, &[1; 3]);
     log.commit_to(Index(2));
     log.emit_committed(usize::MAX, &mut Output::default());
-    log.applied_to(Index(3));
+    log.advance_applied(Index(3));
 }
 
 /// Commits and applies the log up to `index`.
 fn apply_to(log: &mut Log, index: u64) {
     log.commit_to(Index(index));
     log.emit_committed(usize::MAX, &mut Output::default());
-    log.applied_to(Index(index));
+    log.advance_applied(Index(index));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 use sunstar_base::GroupId;
 
-use super::HeartbeatAction::{Continue, Probe};
+use super::HeartbeatAction::{NoProbe, Probe};
 use super::*;
 
 const HEARTBEAT: Micros = Micros(100);
@@ -14,7 +14,7 @@ fn config_with_window(messages: usize, bytes: usize) -> RaftConfig {
 fn replicating_progress() -> Progress {
     let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
     progress.append_sent(Time(0), Index(5), 0);
-    progress.count_ack(Index(5));
+    progress.count_ack_for_quorum(Index(5));
     progress.acknowledge(Time(0), Index(5), Index(0));
     progress
 }
@@ -25,7 +25,7 @@ fn only_one_probe_is_in_flight() {
     assert!(progress.may_send(&config_with_window(1, 1)));
     progress.append_sent(Time(0), Index(5), 10);
     assert!(!progress.may_send(&config_with_window(1, 1)));
-    // A probe counts as lost only when a heartbeat response arrives a full interval later.
+    // A probing append counts as lost only if a heartbeat response arrives a full heartbeat interval after it.
     progress.heartbeat_answered(Time(99), HEARTBEAT);
     assert!(!progress.may_send(&config_with_window(1, 1)));
     progress.heartbeat_answered(Time(100), HEARTBEAT);
@@ -69,11 +69,11 @@ fn stale_acknowledgements_are_ignored() {
 #[test]
 fn a_heartbeat_response_reveals_lost_appends() {
     let mut progress = replicating_progress();
-    assert_eq!(progress.heartbeat_answered(Time(500), HEARTBEAT), Continue, "all is known");
+    assert_eq!(progress.heartbeat_answered(Time(500), HEARTBEAT), NoProbe, "all is known");
     progress.append_sent(Time(500), Index(6), 1);
-    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), Continue);
+    assert_eq!(progress.heartbeat_answered(Time(599), HEARTBEAT), NoProbe);
     assert_eq!(progress.heartbeat_answered(Time(600), HEARTBEAT), Probe);
-    assert_eq!(progress.heartbeat_answered(Time(601), HEARTBEAT), Continue, "just asked");
+    assert_eq!(progress.heartbeat_answered(Time(601), HEARTBEAT), NoProbe, "just asked");
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn the_snapshot_state_ends_once_appends_can_resume() {
 fn a_failed_snapshot_waits_for_a_heartbeat_response() {
     let mut progress = Progress::new(NodeId(2), Index(9), Time(0));
     progress.become_snapshot(Time(0));
-    progress.snapshot_failed(Time(50), LogRange { base: Index(7), last: Index(9) });
+    progress.snapshot_failed(Time(50), LogRange { base_index: Index(7), last_index: Index(9) });
     assert!(!progress.may_send(&config_with_window(9, 9)));
     progress.heartbeat_answered(Time(150), HEARTBEAT);
     assert!(progress.may_send(&config_with_window(9, 9)));
@@ -100,14 +100,14 @@ fn a_failed_snapshot_waits_for_a_heartbeat_response() {
 
 #[test]
 fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
-    let log = LogRange { base: Index(7), last: Index(9) };
+    let log = LogRange { base_index: Index(7), last_index: Index(9) };
     let mut unknown = Progress::new(NodeId(2), Index(9), Time(0));
     unknown.reset(log);
     assert_eq!(unknown.next_index, Index(10), "nothing is known: as in the beginning");
     let mut behind = replicating_progress();
     behind.reset(log);
     assert_eq!(behind.next_index, Index(8), "6 is forgotten, but may be there");
-    behind.reset(LogRange { base: Index(2), ..log });
+    behind.reset(LogRange { base_index: Index(2), ..log });
     assert_eq!(behind.next_index, Index(6));
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{GroupId, Index, Term};
 use sunstar_raft::{Doubt, Entry, EntryKind, HardState};
 use sunstar_wal::{
-    BLOCK, EntryRecord, HardStateRecord, Log, LossRecord, RecoveredGroup, SnapshotMark,
+    BLOCK, EntryRecord, HardStateRecord, Log, LossRecord, RecoveredGroup, SnapshotPosition,
 };
 
 use crate::parts::{Record, StoredLog};
@@ -29,7 +29,7 @@ pub(super) struct LogContents {
     /// Logs whose trim waits until the records before it are durable. Otherwise a crash could keep the trim and lose
     /// those records, and entries that they replace would seem to follow the snapshot.
     pending_trims: Vec<GroupId>,
-    pending_copies: VecDeque<PendingRewrite>,
+    pending_rewrites: VecDeque<PendingRewrite>,
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct PendingRewrite {
 }
 
 impl LogContents {
-    /// Builds the contents from recovered groups. Fails if a log has records of a later format.
+    /// Builds the in-memory logs from the recovered groups. Fails if a log has records of a newer format.
     pub(super) fn recover(groups: BTreeMap<GroupId, RecoveredGroup>) -> Result<Self, String> {
         let mut contents = Self::default();
         for (log, group) in groups {
@@ -68,8 +68,8 @@ impl LogContents {
         self.logs.get(&log).map(|held| held.stored_log.clone())
     }
 
-    /// Whether an empty segment has room for its preamble and for the largest batch of `records`, however many logs
-    /// they create.
+    /// Whether an empty segment fits the state that it repeats for each log (including those that `records` create),
+    /// plus the largest possible batch.
     pub(super) fn fits_in_segment(
         &self,
         records: &[(GroupId, Record)],
@@ -98,7 +98,7 @@ impl LogContents {
             if let Some(held) = self.logs.remove(&log) {
                 self.live_entry_bytes -=
                     held.stored_log.entries.iter().map(entry_bytes).sum::<u64>();
-                wal.stage_retirement(log);
+                wal.stage_group_retirement(log);
             }
             return;
         }
@@ -108,7 +108,7 @@ impl LogContents {
                 wal.stage_hard_state(log, HardStateRecord::default());
                 wal.stage_loss_repaired(log);
                 if !matches!(record, Record::Reset { .. }) {
-                    wal.stage_reset(log, SnapshotMark { index: Index::ZERO, term: Term::ZERO });
+                    wal.stage_reset(log, SnapshotPosition { index: Index::ZERO, term: Term::ZERO });
                 }
                 CachedLog::default()
             });
@@ -140,7 +140,7 @@ impl LogContents {
                 self.live_entry_bytes -=
                     std::mem::take(entries).iter().map(entry_bytes).sum::<u64>();
                 stored_log.reset = index;
-                wal.stage_reset(log, SnapshotMark { index, term });
+                wal.stage_reset(log, SnapshotPosition { index, term });
             }
             Record::Trim(index) => {
                 let covered = entries.partition_point(|entry| entry.index <= index);
@@ -155,8 +155,8 @@ impl LogContents {
     }
 
     /// Stages the pending entry rewrites, which free old segments, up to `budget` bytes.
-    pub(super) fn stage_copies(&mut self, wal: &mut Log, budget: &mut u64) {
-        while let Some(copying) = self.pending_copies.front_mut() {
+    pub(super) fn stage_rewrites(&mut self, wal: &mut Log, budget: &mut u64) {
+        while let Some(copying) = self.pending_rewrites.front_mut() {
             let entries = self.logs.get(&copying.log).map_or(&[][..], |it| &it.stored_log.entries);
             let rest =
                 &entries[entries.partition_point(|entry| entry.index < copying.next_index)..];
@@ -166,9 +166,9 @@ impl LogContents {
                     return;
                 }
                 *budget = budget.saturating_sub(entry_bytes(entry));
-                wal.stage_copy(copying.log, encode_entry(entry));
+                wal.stage_entry_copy(copying.log, encode_entry(entry));
             }
-            self.pending_copies.pop_front();
+            self.pending_rewrites.pop_front();
         }
     }
 
@@ -182,8 +182,8 @@ impl LogContents {
             trimmed = Some((log, held.stored_log.hard_state));
         }
         let allowed = 2 * self.live_entry_bytes + REWRITE_SLACK_SEGMENTS * wal.segment_bytes();
-        if self.pending_copies.is_empty() && wal.live_bytes() > allowed {
-            self.plan_copies(wal);
+        if self.pending_rewrites.is_empty() && wal.live_bytes() > allowed {
+            self.plan_rewrites(wal);
         }
         // A segment becomes free only once a batch records its release, so force a batch with a no-op record if none is
         // due.
@@ -195,7 +195,7 @@ impl LogContents {
         }
     }
 
-    fn plan_copies(&mut self, wal: &mut Log) {
+    fn plan_rewrites(&mut self, wal: &mut Log) {
         let mut holders = Vec::new();
         wal.groups_pinning_oldest(&mut holders);
         for holder in holders {
@@ -205,9 +205,9 @@ impl LogContents {
                 Some((first, last)) if first.index <= holder.last => {
                     let copy =
                         PendingRewrite { log, next_index: first.index, last_index: last.index };
-                    self.pending_copies.push_back(copy);
+                    self.pending_rewrites.push_back(copy);
                 }
-                // The segment is pinned only by rewritten entries that were trimmed before a restart, so repeat the trim.
+                // Only rewritten entries that were trimmed before a restart keep the segment in use, so trim them again.
                 _ => wal.trim(log, holder.last),
             }
         }
@@ -242,7 +242,7 @@ fn encode_data_loss(loss: Doubt) -> LossRecord {
     LossRecord { kind, resume_after: Index(u64::MAX) }
 }
 
-fn to_stored_log(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog> {
+fn to_stored_log(reset: SnapshotPosition, group: RecoveredGroup) -> Option<StoredLog> {
     let HardStateRecord { term, vote } = group.hard_state.unwrap_or_default();
     let doubt = match group.data_loss.map(|doubt| doubt.kind) {
         None => None,

@@ -20,7 +20,7 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A locked directory. Each job that changes a file holds it in an `Arc`, so that the lock outlasts the job.
 pub(super) struct Directory {
     path: PathBuf,
-    handle: File,
+    lock_handle: File,
 }
 
 /// The files in a storage directory, ignoring `lost+found`.
@@ -46,11 +46,11 @@ impl Directory {
             let detail = "it is not a directory. Name a directory for this host";
             return Err(unusable_error(&path, detail));
         }
-        let handle = File::open(&path).map_err(io_error("open", &path))?;
+        let lock_handle = File::open(&path).map_err(io_error("open", &path))?;
         let mut waited = Duration::ZERO;
         loop {
-            match flock(&handle, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => return Ok(Self { path, handle }),
+            match flock(&lock_handle, FlockOperation::NonBlockingLockExclusive) {
+                Ok(()) => return Ok(Self { path, lock_handle }),
                 Err(Errno::WOULDBLOCK) if waited < timeout => waited += LOCK_RETRY_DELAY,
                 Err(Errno::WOULDBLOCK) => {
                     let detail =
@@ -124,8 +124,8 @@ impl Directory {
     /// Prepares an empty directory for its first file, as far as the file system and permissions allow.
     pub(super) fn prepare_empty(&self) {
         // Disable copy-on-write. Otherwise btrfs would need free space for every overwrite of the log.
-        if let Ok(flags) = ioctl_getflags(&self.handle) {
-            _ = ioctl_setflags(&self.handle, flags | IFlags::NOCOW);
+        if let Ok(flags) = ioctl_getflags(&self.lock_handle) {
+            _ = ioctl_setflags(&self.lock_handle, flags | IFlags::NOCOW);
         }
         // Sync the ancestors, because the directory's creator may not have done so.
         for ancestor in self.path.ancestors().skip(1) {
@@ -162,14 +162,14 @@ impl Directory {
     }
 
     pub(super) fn sync(&self) -> Result<(), StorageError> {
-        self.handle.sync_all().map_err(io_error("sync", &self.path))
+        self.lock_handle.sync_all().map_err(io_error("sync", &self.path))
     }
 }
 
 impl Drop for Directory {
     /// Unlocks explicitly rather than by closing, because a forked child shares the lock until it calls `exec`.
     fn drop(&mut self) {
-        _ = flock(&self.handle, FlockOperation::Unlock);
+        _ = flock(&self.lock_handle, FlockOperation::Unlock);
     }
 }
 

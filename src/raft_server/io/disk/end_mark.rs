@@ -10,10 +10,10 @@ use futures_channel::oneshot;
 use sunstar_wal::{BatchNumber, EndMark, LogConfig};
 
 use super::directory::{Directory, io_error, is_disk_full};
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::parts::StorageError;
 
-/// The journal's handle to the thread that writes the end mark.
+/// A handle to the thread that stores the number of the log's last durable batch in the end mark file.
 pub(super) struct EndMarkWriter {
     batch_sender: mpsc::Sender<BatchNumber>,
     /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_sender` would wake it for every write.
@@ -34,13 +34,13 @@ impl EndMarkWriter {
     ) -> Result<Self, StorageError> {
         let ((batch_sender, queue), (stop_guard, rest)) = (mpsc::channel(), mpsc::channel());
         let directory = Arc::downgrade(directory);
-        let worker = Worker::start("raft-log-end", ())?;
+        let worker = WorkerThread::start("raft-log-end", ())?;
         let result_receiver =
             worker.queue_job(move |()| file.write_loop(&directory, &queue, &rest));
         Ok(Self { batch_sender, stop_guard, result_receiver })
     }
 
-    /// Asks the thread to advance the mark to `end`. Fails if an earlier write of the mark failed.
+    /// Asks the thread to record `end` as the log's last durable batch. Fails if an earlier write of it failed.
     pub(super) fn advance(&mut self, end: BatchNumber) -> Result<(), StorageError> {
         match self.batch_sender.send(end) {
             Ok(()) => Ok(()),
@@ -48,7 +48,7 @@ impl EndMarkWriter {
         }
     }
 
-    /// Waits until the latest batch number is written and the file is closed.
+    /// Waits until the number of the log's last durable batch is stored in the end mark file, and the file is closed.
     pub(super) async fn close(self) -> Result<(), StorageError> {
         drop((self.batch_sender, self.stop_guard));
         // A closed channel means that `advance` has already returned the thread's result.

@@ -1,4 +1,5 @@
-//! The task that owns the log. It serves one request at a time. When idle, it confirms the last batch with an empty one.
+//! The task that owns the log. It serves one request at a time. When idle, it writes an empty batch, which records that
+//! the earlier ones are durable.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -53,8 +54,8 @@ pub(super) struct Journal {
     contents: LogContents,
     spares: SpareSegments,
     /// Whether the disk is full. Shared with `DiskStorage`, which reports it to the host.
-    is_full: Rc<Cell<bool>>,
-    /// The writer of the end mark. `None` if the disk had no space for its file.
+    is_disk_full: Rc<Cell<bool>>,
+    /// The writer of the file that records the log's last durable batch. `None` if the disk had no space for it.
     end_mark: Option<EndMarkWriter>,
     /// The segment of the last write.
     current_segment: Option<Segment>,
@@ -67,13 +68,13 @@ impl Journal {
     pub(super) async fn open(
         found: RecoveredDir,
         options: Options,
-        is_full: Rc<Cell<bool>>,
+        is_disk_full: Rc<Cell<bool>>,
     ) -> Result<Self, StorageError> {
         let RecoveredDir { directory, marker, end_mark, contents, log: mut wal } = found;
         let is_new = marker.segments.is_empty();
         let mut spares = SpareSegments::start(marker, options)?;
         if is_new {
-            spares.create_first(&mut wal, &directory).await?;
+            spares.create_first_segment(&mut wal, &directory).await?;
         }
         let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
         let mut journal = Self {
@@ -82,7 +83,7 @@ impl Journal {
             wal,
             contents,
             spares,
-            is_full,
+            is_disk_full,
             end_mark,
             current_segment: None,
             has_staged_removal: false,
@@ -118,8 +119,10 @@ impl Journal {
                 _ if let Poll::Ready(request) = requests.poll_next(context) => {
                     Poll::Ready(JournalEvent::Request(request))
                 }
-                _ if poll_expired(&mut timer, context) => Poll::Ready(JournalEvent::IdleTimer),
-                _ if poll_expired(&mut poll_timer, context) => {
+                _ if poll_timer_expired(&mut timer, context) => {
+                    Poll::Ready(JournalEvent::IdleTimer)
+                }
+                _ if poll_timer_expired(&mut poll_timer, context) => {
                     Poll::Ready(JournalEvent::PollSpares)
                 }
                 _ => Poll::Pending,
@@ -147,10 +150,11 @@ impl Journal {
                 JournalEvent::IdleTimer if has_written => {
                     (timer, has_written) = (Some(sleep(self.options.idle_delay)), false);
                 }
-                JournalEvent::IdleTimer => self.seal_idle(&directory).await,
+                JournalEvent::IdleTimer => self.write_closing_batch(&directory).await,
                 JournalEvent::PollSpares => self.spares.replenish(&mut self.wal, &directory),
                 JournalEvent::SnapshotFinished(outcome) => {
-                    if self.write_status.is_ok() && matches!(outcome, SnapshotOutcome::NoRoom(_)) {
+                    if self.write_status.is_ok() && matches!(outcome, SnapshotOutcome::DiskFull(_))
+                    {
                         self.write_status = self.reclaim_segments(&directory).await;
                     }
                     self.spares.on_snapshot(&mut self.wal, &directory, outcome);
@@ -181,13 +185,13 @@ impl Journal {
             self.has_staged_removal |= matches!(record, Record::Remove);
             self.contents.stage(&mut self.wal, log, record);
         }
-        // Rewriting must free segments faster than new records fill them, so both the byte budget and the number of
-        // rounds (one segment each) are twice the staged size.
+        // Rewriting old entries must free segments faster than new records fill them. So the byte budget and the number
+        // of rounds (one segment each) both cover twice the size of the new records.
         let bytes = self.wal.staged_bytes() as u64;
         let mut budget = (2 * bytes).max(REWRITE_BUDGET_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
-            if !self.spares.reserve.is_low(&self.wal) {
-                self.contents.stage_copies(&mut self.wal, &mut budget);
+            if !self.spares.disk_reserve.is_low(&self.wal) {
+                self.contents.stage_rewrites(&mut self.wal, &mut budget);
             }
             self.flush(directory, reply).await?;
             self.contents.after_flush(&mut self.wal);
@@ -196,17 +200,17 @@ impl Journal {
         self.advance_end_mark()
     }
 
-    /// Turns released segments into spares. After a restart, that requires writing a batch.
+    /// Makes the segments that the log no longer needs reusable. After a restart, that requires writing a batch.
     async fn reclaim_segments(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
         let mut writes = Vec::new();
-        self.wal.persist_release(&mut writes);
+        self.wal.persist_segment_release(&mut writes);
         self.perform_writes(directory, writes).await
     }
 
     fn publish_disk_full(&self, directory: &Directory) {
         let (is_full, directory) =
-            (self.spares.reserve.is_nearly_full(&self.wal), directory.path().display());
-        match (self.is_full.replace(is_full), is_full) {
+            (self.spares.disk_reserve.is_nearly_full(&self.wal), directory.path().display());
+        match (self.is_disk_full.replace(is_full), is_full) {
             (false, true) => {
                 tracing::warn!(%directory, "the disk is full: the log has only its reserve");
             }
@@ -215,7 +219,7 @@ impl Journal {
         }
     }
 
-    /// Advances the end mark to the log's durable end, without waiting.
+    /// Asks the background thread to record the log's last durable batch in the end mark file, without waiting.
     fn advance_end_mark(&mut self) -> Result<(), StorageError> {
         self.end_mark.as_mut().map_or(Ok(()), |mark| mark.advance(self.wal.durable_data_batch()))
     }
@@ -278,11 +282,11 @@ impl Journal {
         }
         if self.current_segment.is_none() {
             let head =
-                Segment::open(id, directory.segment_path(id), self.options.is_direct).await?;
-            if self.options.is_direct && !head.is_direct() {
+                Segment::open(id, directory.segment_path(id), self.options.use_direct_io).await?;
+            if self.options.use_direct_io && !head.is_direct() {
                 let directory = directory.path().display();
                 tracing::info!(%directory, "no direct I/O here: the log is synced through the page cache");
-                self.options.is_direct = false;
+                self.options.use_direct_io = false;
             }
             self.current_segment = Some(head);
         }
@@ -290,7 +294,7 @@ impl Journal {
     }
 
     /// Writes a final empty batch, without which damage to the last batch would look like a torn write.
-    async fn seal_idle(&mut self, directory: &Arc<Directory>) {
+    async fn write_closing_batch(&mut self, directory: &Arc<Directory>) {
         if self.write_status.is_ok() {
             let mut writes = Vec::new();
             self.wal.seal_closing_batch(&mut writes);
@@ -302,7 +306,7 @@ impl Journal {
     }
 
     async fn close(mut self, directory: Arc<Directory>) -> Result<(), StorageError> {
-        self.seal_idle(&directory).await;
+        self.write_closing_batch(&directory).await;
         let mut end: Option<(BatchNumber, SegmentId)> = None;
         if let Some(head) = self.current_segment.take() {
             end = self.write_status.is_ok().then(|| (self.wal.durable_batch(), head.id));
@@ -317,6 +321,6 @@ impl Journal {
 }
 
 /// Returns whether `timer` has expired, and clears it if so.
-fn poll_expired(timer: &mut Option<Sleep>, context: &mut Context<'_>) -> bool {
+fn poll_timer_expired(timer: &mut Option<Sleep>, context: &mut Context<'_>) -> bool {
     timer.take_if(|sleep| sleep.poll(context).is_ready()).is_some()
 }

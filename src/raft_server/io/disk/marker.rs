@@ -32,7 +32,7 @@ pub(super) struct MarkerFile {
     segment_bytes: u64,
     pub segments: BTreeSet<SegmentId>,
     /// The log's last batch when it was last closed, and that batch's segment. The log never ends before it.
-    pub closed_at: (BatchNumber, SegmentId),
+    pub log_end_at_close: (BatchNumber, SegmentId),
 }
 
 impl MarkerFile {
@@ -43,7 +43,7 @@ impl MarkerFile {
             seed: random_u64()?,
             segment_bytes,
             segments: BTreeSet::new(),
-            closed_at: Default::default(),
+            log_end_at_close: Default::default(),
         })
     }
 
@@ -52,7 +52,7 @@ impl MarkerFile {
     }
 
     pub(super) fn log_config(&self) -> LogConfig {
-        LogConfig { identity: self.identity(), segment_bytes: self.segment_bytes, seed: self.seed }
+        LogConfig { owner: self.identity(), segment_bytes: self.segment_bytes, seed: self.seed }
     }
 
     pub(super) fn load(directory: &Directory) -> Result<Self, StorageError> {
@@ -83,7 +83,7 @@ impl MarkerFile {
 
     fn encode(&self) -> String {
         let segments: Vec<_> = self.segments.iter().map(|it| it.0.to_string()).collect();
-        let (batch, segment) = self.closed_at;
+        let (batch, segment) = self.log_end_at_close;
         let lines = [
             format!("sunstar-raft-host {VERSION}"),
             format!("node {}", self.node.0),
@@ -111,7 +111,7 @@ impl MarkerFile {
                 .split_whitespace()
                 .map(segment)
                 .collect::<Option<_>>()?,
-            closed_at: (
+            log_end_at_close: (
                 BatchNumber(next_number(lines, "closed-at-batch")?),
                 SegmentId(next_number(lines, "closed-in-segment")?),
             ),

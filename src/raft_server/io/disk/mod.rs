@@ -60,12 +60,12 @@ use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 /// [Close](Storage::close) it before its executor ends. Dropping it loses nothing, but a write that the executor never
 /// finishes keeps the directory locked until the process exits.
 pub struct DiskStorage {
-    /// The locked directory. The journal and the worker threads share it only while they work.
+    /// The locked data directory. The log writer and the worker threads hold a reference only during an operation.
     directory: Arc<Directory>,
     journal: mpsc::UnboundedSender<Request>,
     snapshots: SnapshotFiles,
     /// Whether the disk is full. Updated by the journal task.
-    is_full: Rc<Cell<bool>>,
+    is_disk_full: Rc<Cell<bool>>,
 }
 
 impl DiskStorage {
@@ -84,15 +84,19 @@ impl DiskStorage {
 
     async fn open_with(path: &Path, node: NodeId, options: Options) -> Result<Self, StorageError> {
         let _watchdog = watch_executor();
-        let files = worker::Worker::start("raft-snapshots", ())?;
+        let files = worker::WorkerThread::start("raft-snapshots", ())?;
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);
         let ((journal, requests), (reporter, outcomes)) = (mpsc::unbounded(), mpsc::unbounded());
         let snapshots = SnapshotFiles::new(&directory, files, found.marker.identity(), reporter);
-        let is_full = Rc::default();
-        spawn(Journal::open(found, options, Rc::clone(&is_full)).await?.serve(requests, outcomes))
-            .detach();
-        Ok(Self { directory, journal, snapshots, is_full })
+        let is_disk_full = Rc::default();
+        spawn(
+            Journal::open(found, options, Rc::clone(&is_disk_full))
+                .await?
+                .serve(requests, outcomes),
+        )
+        .detach();
+        Ok(Self { directory, journal, snapshots, is_disk_full })
     }
 
     async fn call_journal<T>(
@@ -119,7 +123,7 @@ impl Storage for DiskStorage {
     }
 
     fn is_full(&self) -> bool {
-        self.is_full.get()
+        self.is_disk_full.get()
     }
 
     async fn create_snapshot(&self, group: GroupId) -> Result<Self::Writer, StorageError> {

@@ -14,9 +14,9 @@ pub(super) struct Options {
     /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
     pub lock_timeout: Duration,
     /// Whether to try direct I/O.
-    pub is_direct: bool,
+    pub use_direct_io: bool,
     /// A hook that runs before each segment is created. Tests make it fail to simulate a full disk.
-    pub check_space: fn(&Path) -> std::io::Result<()>,
+    pub space_check_hook: fn(&Path) -> std::io::Result<()>,
 }
 
 impl Default for Options {
@@ -25,8 +25,8 @@ impl Default for Options {
             segment_bytes: SEGMENT_BYTES_MIN,
             idle_delay: Duration::from_millis(100),
             lock_timeout: Duration::from_secs(1),
-            is_direct: true,
-            check_space: |_| Ok(()),
+            use_direct_io: true,
+            space_check_hook: |_| Ok(()),
         }
     }
 }

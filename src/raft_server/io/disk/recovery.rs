@@ -16,7 +16,7 @@ use super::directory::{
 use super::end_mark::{self, EndMarkFile};
 use super::marker::MarkerFile;
 use super::options::Options;
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::parts::StorageError;
 
 /// A verified and locked directory, with its recovered log.
@@ -29,7 +29,7 @@ pub(super) struct RecoveredDir {
 }
 
 pub(super) async fn recover(
-    worker: &Worker<()>,
+    worker: &WorkerThread<()>,
     path: &Path,
     node: NodeId,
     options: Options,
@@ -84,7 +84,7 @@ fn claim_directory(
     }
 }
 
-/// Checks that a directory without a marker is empty, because the marker is always the first file created.
+/// Checks that a directory without the storage's marker file is empty, because that file is always created first.
 fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), StorageError> {
     if listing.has_snapshots || listing.has_end_mark || !listing.segments.is_empty() {
         return Err(damaged_error(&directory.marker_path(), "it is missing"));
@@ -101,7 +101,7 @@ fn check_empty(directory: &Directory, listing: &DirectoryListing) -> Result<(), 
 }
 
 async fn read_log(
-    worker: &Worker<()>,
+    worker: &WorkerThread<()>,
     directory: &Arc<Directory>,
     marker: &MarkerFile,
     segments: &[SegmentId],
@@ -136,7 +136,7 @@ async fn read_log(
             format!("batch {} at offset {} cannot be read", damage.first_batch, damage.offset);
         return Err(damaged_error(&directory.segment_path(damage.segment), detail));
     }
-    let (end, (closed_at, segment)) = (recovered.last_batch(), marker.closed_at);
+    let (end, (closed_at, segment)) = (recovered.last_batch(), marker.log_end_at_close);
     if end < closed_at {
         let detail = format!("the log ends at batch {end}, but was closed at batch {closed_at}");
         return Err(damaged_error(&directory.segment_path(segment), detail));
@@ -144,7 +144,7 @@ async fn read_log(
     Ok(recovered)
 }
 
-/// Rejects a log that looks intact, but ends before the batch in its end mark.
+/// Rejects a log that looks intact, but ends before the batch that the end mark file records as durable.
 fn check_tail(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<(), StorageError> {
     let (durable, file) = (mark.durable_batch(), EndMark::FILE_NAME);
     if end < durable {

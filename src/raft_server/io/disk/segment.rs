@@ -12,7 +12,7 @@ use rustix::fs::{OFlags, fcntl_getfl};
 use sunstar_wal::{BLOCK, SegmentId};
 
 use super::directory::{Directory, io_error};
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::io::clock::record_io_poll;
 use crate::io::runtime::is_on_epoll;
 use crate::parts::StorageError;
@@ -28,7 +28,7 @@ enum SegmentFile {
     Direct(DmaFile),
     Buffered(BufferedFile),
     /// The file and the worker thread that writes it on the `epoll` backend. The thread holds the file only per write.
-    Blocking(Arc<File>, Worker<()>),
+    Blocking(Arc<File>, WorkerThread<()>),
 }
 
 impl Segment {
@@ -39,7 +39,7 @@ impl Segment {
         wants_direct: bool,
     ) -> Result<Self, StorageError> {
         let opened = if is_on_epoll() {
-            let (worker, path) = (Worker::start("raft-log", ())?, path.clone());
+            let (worker, path) = (WorkerThread::start("raft-log", ())?, path.clone());
             let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
             opened.map(|file| SegmentFile::Blocking(file.into(), worker))
         } else {

@@ -18,7 +18,7 @@ use sunstar_wal::{BLOCK, LogOwner, SnapshotError, SnapshotHeader};
 
 use super::directory::{Directory, damaged_error, io_error, is_out_of_space};
 use super::spill::SpillFile;
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 
 /// The bytes between two syncs. One sync of a whole snapshot would fill the disk's queue, and hold up the log.
@@ -30,26 +30,26 @@ const BYTES_PER_READ: usize = 512 << 10;
 pub(super) enum SnapshotOutcome {
     Committed,
     /// The disk had no space for a snapshot of this many bytes.
-    NoRoom(u64),
+    DiskFull(u64),
 }
 
 pub(super) struct SnapshotFiles {
     outcome_sender: UnboundedSender<SnapshotOutcome>,
     directory: Weak<Directory>,
-    worker: Worker<()>,
-    identity: LogOwner,
+    worker: WorkerThread<()>,
+    owner: LogOwner,
     next_temp_id: Cell<u64>,
 }
 
 impl SnapshotFiles {
     pub(super) fn new(
         directory: &Arc<Directory>,
-        worker: Worker<()>,
-        identity: LogOwner,
+        worker: WorkerThread<()>,
+        owner: LogOwner,
         outcome_sender: UnboundedSender<SnapshotOutcome>,
     ) -> Self {
         let directory = Arc::downgrade(directory);
-        Self { outcome_sender, directory, worker, identity, next_temp_id: Cell::new(0) }
+        Self { outcome_sender, directory, worker, owner, next_temp_id: Cell::new(0) }
     }
 
     pub(super) async fn create(&self, group: GroupId) -> Result<DiskSnapshotWriter, StorageError> {
@@ -123,21 +123,21 @@ impl SnapshotFiles {
 
     /// Builds the file header, which names only the owner and group. The host's metadata is in the first chunk.
     fn file_header(&self, group: GroupId) -> SnapshotHeader {
-        SnapshotHeader { identity: self.identity, group, ..SnapshotHeader::default() }
+        SnapshotHeader { creator: self.owner, group, ..SnapshotHeader::default() }
     }
 }
 
 /// Writes a snapshot of a [`DiskStorage`](super::DiskStorage) to a temporary file, which is removed if it is dropped.
 pub struct DiskSnapshotWriter {
     directory: Weak<Directory>,
-    worker: Worker<()>,
+    worker: WorkerThread<()>,
     group: GroupId,
     path: PathBuf,
     /// The open file. Moved to the worker thread during a write, and lost if that write fails or is cancelled.
     file: Option<File>,
     encoder: sunstar_wal::SnapshotWriter,
     length: u64,
-    /// Reports the result to the journal. Unwind-safe, because a panic cannot leave the channel inconsistent.
+    /// Sends the snapshot's outcome to the log writer. Unwind-safe, because a panic cannot corrupt the channel.
     outcome_sender: AssertUnwindSafe<UnboundedSender<SnapshotOutcome>>,
 }
 
@@ -145,7 +145,7 @@ impl DiskSnapshotWriter {
     /// Asks the log to free disk space, if `error` is a full disk.
     fn report_no_space(&self, error: &StorageError) {
         if is_out_of_space(error) {
-            _ = self.outcome_sender.unbounded_send(SnapshotOutcome::NoRoom(self.length));
+            _ = self.outcome_sender.unbounded_send(SnapshotOutcome::DiskFull(self.length));
         }
     }
 
@@ -168,8 +168,8 @@ impl SnapshotWriter for DiskSnapshotWriter {
             let written = file
                 .write_all_at(&part, offset)
                 .and_then(|()| if needs_sync { sync_and_drop_cache(&file) } else { Ok(()) });
-            // Delete the file at once, because the log needs a free block for its marker before it can delete spare
-            // segments.
+            // Delete the failed snapshot at once: deleting spare segments needs a free disk block to update the segment
+            // list.
             if written.is_err()
                 && let Some(_lock) = directory.upgrade()
             {
@@ -218,7 +218,7 @@ impl fmt::Debug for DiskSnapshotWriter {
 
 /// Reads a snapshot of a [`DiskStorage`](super::DiskStorage), and verifies each chunk before it returns it.
 pub struct DiskSnapshotReader {
-    worker: Worker<()>,
+    worker: WorkerThread<()>,
     /// The expected snapshot header, to be compared with the file's.
     header: SnapshotHeader,
     path: PathBuf,

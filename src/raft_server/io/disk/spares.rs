@@ -23,7 +23,7 @@ use super::directory::{Directory, io_error, is_out_of_space, temp_path};
 use super::marker::MarkerFile;
 use super::options::Options;
 use super::snapshot::SnapshotOutcome;
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::io::clock::SystemClock;
 use crate::parts::{Clock, StorageError};
 
@@ -35,17 +35,17 @@ const SPARES_KEPT: u64 = 3;
 
 pub(super) struct SpareSegments {
     /// The only thread that modifies the marker file.
-    worker: Worker<MarkerFile>,
-    creating: Option<PendingSegment>,
+    worker: WorkerThread<MarkerFile>,
+    pending_segment: Option<PendingSegment>,
     /// The segment deletions in flight. Each yields the segments that it could not delete.
-    removals: Vec<oneshot::Receiver<Vec<SegmentId>>>,
-    pub reserve: DiskReserve,
+    pending_deletions: Vec<oneshot::Receiver<Vec<SegmentId>>>,
+    pub disk_reserve: DiskReserve,
     options: Options,
     /// Whether the last segment creation failed and a warning was logged.
     has_warned: bool,
-    /// How many more segments must be started before unused spares are deleted, once per cycle through all files.
+    /// The segments left to start until unused spare segments are deleted, once per cycle through all segment files.
     segments_until_prune: u64,
-    /// The minimum number of spares during the current period, i.e. how many the log did not need.
+    /// The fewest spare segments during this cycle through all segment files, i.e. how many the log did not need.
     idle_spares: u64,
 }
 
@@ -58,12 +58,12 @@ struct PendingSegment {
 
 impl SpareSegments {
     pub(super) fn start(marker: MarkerFile, options: Options) -> Result<Self, StorageError> {
-        let worker = Worker::start("raft-segments", marker)?;
+        let worker = WorkerThread::start("raft-segments", marker)?;
         Ok(Self {
             worker,
-            creating: None,
-            removals: Vec::new(),
-            reserve: DiskReserve::default(),
+            pending_segment: None,
+            pending_deletions: Vec::new(),
+            disk_reserve: DiskReserve::default(),
             options,
             has_warned: false,
             segments_until_prune: 0,
@@ -72,7 +72,7 @@ impl SpareSegments {
     }
 
     /// Makes a new log's first segment, at the disk's full speed.
-    pub(super) async fn create_first(
+    pub(super) async fn create_first_segment(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
@@ -83,13 +83,13 @@ impl SpareSegments {
 
     /// Hands a finished segment file to the log, and starts creating the next one if needed. Does not wait.
     pub(super) fn replenish(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        if let Some(pending) = &mut self.creating
+        if let Some(pending) = &mut self.pending_segment
             && let Some(result) = pending.result_receiver.try_recv().expect("no job panics")
         {
             // Ignore a failure, because the log does not need the file yet and will request it again.
             _ = self.finish_creation(wal, result);
         }
-        self.removals.retain_mut(|removal| {
+        self.pending_deletions.retain_mut(|removal| {
             let Some(kept) = removal.try_recv().expect("no job panics") else { return true };
             for segment in kept {
                 wal.restore_spare(segment);
@@ -97,14 +97,18 @@ impl SpareSegments {
             false
         });
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        if let Some(pending) = self.creating.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
+        if let Some(pending) =
+            self.pending_segment.as_ref().filter(|_| self.disk_reserve.is_nearly_full(wal))
+        {
             _ = pending.stop_zeroing.send(());
         }
     }
 
     /// Whether a segment creation, deletion or retry is pending, which [`Self::replenish`] must poll even when idle.
     pub(super) fn is_busy(&self) -> bool {
-        self.creating.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
+        self.pending_segment.is_some()
+            || !self.pending_deletions.is_empty()
+            || self.disk_reserve.retry_at().is_some()
     }
 
     /// Waits for a segment file that the log is blocked on. Creates none on a full disk, or before a retry is due.
@@ -114,7 +118,7 @@ impl SpareSegments {
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        let Some(pending) = &self.creating else { return Ok(()) };
+        let Some(pending) = &self.pending_segment else { return Ok(()) };
         _ = pending.stop_zeroing.send(());
         self.await_creation(wal)
             .await
@@ -130,9 +134,9 @@ impl SpareSegments {
     ) {
         let mut segments = Vec::new();
         match outcome {
-            SnapshotOutcome::Committed => self.reserve.snapshot_completed(),
-            SnapshotOutcome::NoRoom(bytes) => {
-                self.reserve.yield_to_snapshot(wal, bytes, &mut segments);
+            SnapshotOutcome::Committed => self.disk_reserve.snapshot_completed(),
+            SnapshotOutcome::DiskFull(bytes) => {
+                self.disk_reserve.yield_to_snapshot(wal, bytes, &mut segments);
             }
         }
         self.remove(directory, segments);
@@ -142,7 +146,7 @@ impl SpareSegments {
     pub(super) fn on_segment_started(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
         self.idle_spares = self.idle_spares.min(spare_count(wal));
         if self.segments_until_prune == 0 {
-            self.discard_surplus(wal, directory, self.idle_spares);
+            self.discard_surplus_spares(wal, directory, self.idle_spares);
             self.idle_spares = spare_count(wal);
             self.segments_until_prune = spare_count(wal) + wal.live_segments() as u64;
         }
@@ -151,21 +155,21 @@ impl SpareSegments {
 
     /// Deletes surplus spare segments, because the log is idle.
     pub(super) fn on_idle(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.discard_surplus(wal, directory, spare_count(wal));
+        self.discard_surplus_spares(wal, directory, spare_count(wal));
         self.idle_spares = self.idle_spares.min(spare_count(wal));
     }
 
-    /// Cancels any segment creation, stores the log's `end` in the marker if given, and waits for the thread.
+    /// Cancels any segment creation, stores the log's `end`, if given, in the marker file, and waits for that write.
     pub(super) async fn close(
         &mut self,
         directory: &Arc<Directory>,
         end: Option<(BatchNumber, SegmentId)>,
     ) {
-        self.creating = None;
+        self.pending_segment = None;
         let directory = Arc::clone(directory);
         let stored = self.worker.run(move |marker| {
             let Some(end) = end else { return Ok(()) };
-            marker.closed_at = end;
+            marker.log_end_at_close = end;
             marker.store(&directory)
         });
         if let Err(error) = stored.await {
@@ -175,23 +179,23 @@ impl SpareSegments {
 
     fn start_creation(&mut self, wal: &mut Log, directory: &Arc<Directory>, pause: Duration) {
         let mut wanted = Vec::new();
-        self.reserve.segments_to_create(wal, SystemClock.now(), &mut wanted);
+        self.disk_reserve.segments_to_create(wal, SystemClock.now(), &mut wanted);
         let Some(segment) = wanted.pop() else { return };
-        assert!(wanted.is_empty() && self.creating.is_none(), "one file is made at a time");
+        assert!(wanted.is_empty() && self.pending_segment.is_none(), "one file is made at a time");
         let ((stop_sender, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
         let pace = ZeroingPace { pause, stop_zeroing };
-        let check_space = self.options.check_space;
+        let check_space = self.options.space_check_hook;
         let result_receiver = self.worker.queue_job(move |marker| {
             check_space(directory.path())
                 .map_err(io_error("create", &directory.segment_path(segment)))?;
             create_segment_file(&directory, marker, segment, &pace)
         });
-        self.creating =
+        self.pending_segment =
             Some(PendingSegment { segment, stop_zeroing: stop_sender, result_receiver });
     }
 
     async fn await_creation(&mut self, wal: &mut Log) -> Result<(), StorageError> {
-        let pending = self.creating.as_mut().expect("a file was ordered");
+        let pending = self.pending_segment.as_mut().expect("a file was ordered");
         let result = (&mut pending.result_receiver).await.expect("no job panics");
         self.finish_creation(wal, result)
     }
@@ -201,21 +205,22 @@ impl SpareSegments {
         wal: &mut Log,
         result: Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let PendingSegment { segment, .. } = self.creating.take().expect("a file was ordered");
+        let PendingSegment { segment, .. } =
+            self.pending_segment.take().expect("a file was ordered");
         if let Err(error) = &result {
-            self.reserve.segment_failed(wal, segment, SystemClock.now());
+            self.disk_reserve.segment_failed(wal, segment, SystemClock.now());
             if !self.has_warned {
                 tracing::warn!("the log cannot grow: {error}");
             }
         } else {
-            self.reserve.segment_ready(wal, segment);
+            self.disk_reserve.segment_ready(wal, segment);
         }
         self.has_warned = result.is_err();
         result
     }
 
     /// Deletes the unused spare segments in excess of [`SPARES_KEPT`].
-    fn discard_surplus(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
+    fn discard_surplus_spares(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
         let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.discard_spare()).collect();
         self.remove(directory, segments);
     }
@@ -225,7 +230,7 @@ impl SpareSegments {
             return;
         }
         let directory = Arc::clone(directory);
-        self.removals.push(
+        self.pending_deletions.push(
             self.worker.queue_job(move |marker| remove_segment_files(&directory, marker, segments)),
         );
     }

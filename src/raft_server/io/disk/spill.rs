@@ -13,20 +13,20 @@ use sunstar_wal::EntryRecord;
 
 use super::contents::{decode_entry, encode_entry};
 use super::directory::{Directory, damaged_error, io_error};
-use super::worker::Worker;
+use super::worker::WorkerThread;
 use crate::parts::{CHUNK_BYTES_MAX, Spill, StorageError};
 use crate::protocol::codec::{PutFields, Reader};
 
 pub(super) struct SpillFile {
-    worker: Worker<()>,
-    /// The name that the file had, for errors.
+    worker: WorkerThread<()>,
+    /// The path that the file had before it was unlinked, for error messages.
     path: PathBuf,
     /// The open file. `None` only during `drop`.
     file: Option<Arc<File>>,
     blocks: Vec<SpillBlock>,
 }
 
-/// Entries that are written and read together.
+/// A block of log entries in the spill file, which is written and read as a unit.
 #[derive(Clone, Copy)]
 struct SpillBlock {
     first_index: Index,
@@ -39,7 +39,7 @@ impl SpillFile {
     /// Creates a file and unlinks it. `path` must be a name that startup cleans up, in case of a crash in between.
     pub(super) async fn create(
         directory: Arc<Directory>,
-        worker: Worker<()>,
+        worker: WorkerThread<()>,
         path: PathBuf,
     ) -> Result<Self, StorageError> {
         let name = path.clone();

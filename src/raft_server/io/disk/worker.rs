@@ -14,11 +14,11 @@ type Job<S> = Box<dyn FnOnce(&mut S) + Send>;
 
 /// Runs jobs on its state `S`, one at a time and in order. The thread ends after the last clone is dropped.
 #[derive(Clone)]
-pub(super) struct Worker<S> {
+pub(super) struct WorkerThread<S> {
     jobs: mpsc::Sender<Job<S>>,
 }
 
-impl<S: Send + 'static> Worker<S> {
+impl<S: Send + 'static> WorkerThread<S> {
     pub(super) fn start(name: &str, mut state: S) -> Result<Self, StorageError> {
         let (jobs, queue) = mpsc::channel::<Job<S>>();
         thread::Builder::new()

@@ -171,8 +171,8 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     servers.iter().for_each(stop_host);
 }
 
-/// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
-/// from that command on.
+/// Stops a host once its end mark file records `command` as durable. Leaves its files as a kill would have, but with
+/// zeros in the log from that command on.
 fn kill_and_zero_from(node: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
     let files = ["segment-0.log", "log-end", "raft-host"];
     let [segment, mark, marker] = files.map(|name| node.io_config().directory.join(name));

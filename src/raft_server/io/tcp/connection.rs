@@ -25,7 +25,7 @@ pub(super) struct Connection {
     pub idle_secs: Cell<u32>,
     /// The number of one-second sweeps since this connection's certificates were replaced.
     #[cfg(feature = "tls")]
-    pub stale_cert_secs: Cell<Option<u32>>,
+    pub secs_since_cert_renewal: Cell<Option<u32>>,
     /// Whether the closing packet is queued or sent, after which no frames are routed to this connection.
     pub goodbye_sent: Cell<bool>,
     pub goodbye_received: Cell<bool>,
@@ -46,7 +46,7 @@ impl Connection {
         self.peer.get().map(|peer| &peer.address)
     }
 
-    /// Runs `work` until the connection is closed.
+    /// Spawns `work` as a task that is cancelled when the connection closes.
     pub(super) fn spawn(&self, work: impl Future<Output = ()> + 'static) {
         // glommio polls a new task at once, so the task may have closed the connection already.
         let task = spawn(work);
@@ -56,7 +56,7 @@ impl Connection {
     }
 
     /// Attaches the connected stream, and queues this host's greeting ahead of the pending frames.
-    pub(super) fn attach(&self, channel: Channel, own: &Greeting) -> &Channel {
+    pub(super) fn attach_channel(&self, channel: Channel, own: &Greeting) -> &Channel {
         let mut backlog = self.send_queue.borrow_mut();
         let frames = backlog.take();
         own.encode().into_iter().chain(frames).for_each(|packet| backlog.push(packet));

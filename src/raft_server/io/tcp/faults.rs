@@ -47,7 +47,7 @@ impl Fault {
 /// Logs each kind of fault once per peer. All unidentified remotes count as one peer.
 #[derive(Default)]
 pub(super) struct FaultLog {
-    logged: Vec<(FaultKind, Option<Address>)>,
+    logged_faults: Vec<(FaultKind, Option<Address>)>,
 }
 
 type FaultKind = (Discriminant<Fault>, Option<Discriminant<WireError>>);
@@ -64,10 +64,10 @@ impl FaultLog {
         let wire =
             if let Fault::Protocol(error) = fault { Some(discriminant(error)) } else { None };
         let key = ((discriminant(fault), wire), peer.cloned());
-        if self.logged.len() == LOG_LINES_MAX || self.logged.contains(&key) {
+        if self.logged_faults.len() == LOG_LINES_MAX || self.logged_faults.contains(&key) {
             return false;
         }
-        self.logged.push(key);
+        self.logged_faults.push(key);
         let peer = peer.map_or_else(|| remote.to_owned(), Address::to_string);
         if matches!(fault, Fault::Closed | Fault::Restarted) {
             tracing::info!(host = %own, %peer, "{fault}");
@@ -79,6 +79,6 @@ impl FaultLog {
 
     /// Lets each fault be logged once more.
     pub(super) fn reset(&mut self) {
-        self.logged.clear();
+        self.logged_faults.clear();
     }
 }

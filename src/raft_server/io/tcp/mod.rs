@@ -47,7 +47,7 @@ const CLOSE_WAIT_MILLIS: u32 = 200;
 /// After [`bind`](Self::bind) it neither encrypts nor authenticates, so keep its port in a network that you trust. With
 /// the feature `tls`, `bind_tls` does both.
 pub struct TcpTransport {
-    links: Rc<ConnectionPool>,
+    pool: Rc<ConnectionPool>,
     ports: Vec<ListeningPort>,
     /// The accept tasks and the timeout sweep, which run until dropped.
     tasks: Vec<Task<()>>,
@@ -89,7 +89,7 @@ impl TcpTransport {
         let refused = |error| cannot_listen(listen, &error);
         let ports = ListeningPort::bind_all(listen).await.map_err(refused)?;
         let links = Rc::new(links);
-        let mut transport = Self { links: links.clone(), ports, tasks: Vec::new() };
+        let mut transport = Self { pool: links.clone(), ports, tasks: Vec::new() };
         for port in &transport.ports {
             let listener = port.listener().map_err(refused)?;
             transport.tasks.push(spawn(links.clone().listen(listener)));
@@ -106,11 +106,11 @@ impl TcpTransport {
 
 impl Transport for TcpTransport {
     fn send(&mut self, to: &Address, frame: Vec<u8>) {
-        self.links.send(to, frame);
+        self.pool.send(to, frame);
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
-        self.links.inbox.borrow_mut().poll_pop(context)
+        self.pool.inbox.borrow_mut().poll_pop(context)
     }
 
     fn check_address(address: &Address) -> Result<(), String> {
@@ -118,24 +118,24 @@ impl Transport for TcpTransport {
     }
 
     async fn close(mut self) {
-        self.links.is_closing.set(true);
+        self.pool.is_closing.set(true);
         self.ports.clear();
         for _ in 0..CLOSE_WAIT_MILLIS {
             // Sleep at least once, so that an already completed accept delivers its socket instead of leaking it.
             sleep(Duration::from_millis(1)).await;
-            if self.links.connections.borrow().iter().all(|it| it.send_queue.borrow().is_empty()) {
+            if self.pool.connections.borrow().iter().all(|it| it.send_queue.borrow().is_empty()) {
                 break;
             }
         }
         drop(self);
-        // The executor drops the cancelled tasks, and their sockets with them.
+        // Yield once, so that the executor drops the cancelled tasks and closes their sockets.
         sleep(Duration::ZERO).await;
     }
 }
 
 impl Drop for TcpTransport {
     fn drop(&mut self) {
-        self.links.close_all();
+        self.pool.close_all();
     }
 }
 

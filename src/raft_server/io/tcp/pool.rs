@@ -119,7 +119,7 @@ impl ConnectionPool {
             connection.idle_secs.update(|idle| idle + 1);
             if connection.peer.get().is_none() && connection.age_secs.get() > GREETING_TIMEOUT_SECS
             {
-                self.fail(&connection, &Fault::GreetingTimeout);
+                self.fail_connection(&connection, &Fault::GreetingTimeout);
             } else if connection.idle_secs.get() > IDLE_TIMEOUT_SECS
                 && connection.goodbye_sent.get()
             {
@@ -152,7 +152,7 @@ impl ConnectionPool {
     async fn dial(self: Rc<Self>, connection: Rc<Connection>, to: Address) {
         match Socket::connect(to.as_str()).await {
             Ok(socket) => self.serve(connection, socket).await,
-            Err(error) => self.fail(&connection, &Fault::ConnectFailed(error)),
+            Err(error) => self.fail_connection(&connection, &Fault::ConnectFailed(error)),
         }
     }
 
@@ -165,7 +165,7 @@ impl ConnectionPool {
         };
         #[cfg(not(feature = "tls"))]
         let channel = Channel::plain(socket);
-        let channel = connection.attach(channel, &self.greeting);
+        let channel = connection.attach_channel(channel, &self.greeting);
         connection.spawn(self.clone().write(connection.clone()));
         if let Err(fault) = self.read(&connection, channel).await {
             self.fail_with_remote(&connection, &fault, &remote);
@@ -230,7 +230,7 @@ impl ConnectionPool {
         let is_earlier =
             |peer: &Greeting| peer.address == greeting.address && peer.boot_id != greeting.boot_id;
         for earlier in self.connections_where(|it| it.peer.get().is_some_and(is_earlier)) {
-            self.fail(&earlier, &Fault::Restarted);
+            self.fail_connection(&earlier, &Fault::Restarted);
         }
         let address = &connection.peer.get_or_init(|| greeting).address;
         if connection.dialled.is_some() {
@@ -266,7 +266,7 @@ impl ConnectionPool {
         }
     }
 
-    fn fail(&self, connection: &Rc<Connection>, fault: &Fault) {
+    fn fail_connection(&self, connection: &Rc<Connection>, fault: &Fault) {
         let remote = connection.channel.get().map(|it| it.socket.remote_address());
         self.fail_with_remote(connection, fault, &remote.unwrap_or_default());
     }
@@ -347,14 +347,14 @@ impl ConnectionPool {
     fn renew_certificates(&self) {
         if self.certificates.as_ref().is_some_and(Certificates::maybe_renew) {
             for connection in self.connections.borrow().iter() {
-                connection.stale_cert_secs.update(|sweeps| sweeps.or(Some(0)));
+                connection.secs_since_cert_renewal.update(|sweeps| sweeps.or(Some(0)));
             }
         }
-        for connection in self
-            .connections_where(|it| it.stale_cert_secs.get().is_some() && it.peer.get().is_some())
-        {
-            connection.stale_cert_secs.update(|sweeps| sweeps.map(|it| it + 1));
-            if connection.stale_cert_secs.get() > Some(IDLE_TIMEOUT_SECS) {
+        for connection in self.connections_where(|it| {
+            it.secs_since_cert_renewal.get().is_some() && it.peer.get().is_some()
+        }) {
+            connection.secs_since_cert_renewal.update(|sweeps| sweeps.map(|it| it + 1));
+            if connection.secs_since_cert_renewal.get() > Some(IDLE_TIMEOUT_SECS) {
                 self.close(&connection);
             } else {
                 self.begin_close(&connection);

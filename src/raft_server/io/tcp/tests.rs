@@ -57,11 +57,11 @@ impl Endpoint {
     }
 
     fn connections(&self) -> usize {
-        self.transport.links.connections.borrow().len()
+        self.transport.pool.connections.borrow().len()
     }
 
     fn sweep_timeouts(&self, times: u32) {
-        (0..times).for_each(|_| self.transport.links.sweep_timeouts());
+        (0..times).for_each(|_| self.transport.pool.sweep_timeouts());
     }
 
     /// Opens a raw TCP connection to this endpoint, and writes `bytes`.
@@ -217,7 +217,7 @@ fn closing_sends_what_is_queued() {
     with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
         // Queue the frame without writing it, to simulate a full socket buffer.
-        let connection = a.transport.links.connections.borrow()[0].clone();
+        let connection = a.transport.pool.connections.borrow()[0].clone();
         connection.send_queue.borrow_mut().push(Packet::frame(b"last".to_vec()));
         connection.wake_writer();
         a.close().await;
@@ -276,7 +276,7 @@ fn an_idle_close_is_silent_and_loses_no_frames() {
 fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
     with_endpoints(async |mut a, mut b| {
         exchange_frames(&mut a, &mut b).await;
-        let connection = a.transport.links.connections.borrow()[0].clone();
+        let connection = a.transport.pool.connections.borrow()[0].clone();
         for _ in 0..3 {
             connection.send_queue.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
             a.sweep_timeouts(IDLE_TIMEOUT_SECS / 2 + 1);
@@ -305,10 +305,10 @@ fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
 #[test]
 fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
     with_endpoints(async |mut a, mut b| {
-        let links = b.transport.links.clone();
+        let links = b.transport.pool.clone();
         links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
         a.send(&b.address, b"held back");
-        wait_until(|| a.transport.links.connections.borrow()[0].peer.get().is_some()).await;
+        wait_until(|| a.transport.pool.connections.borrow()[0].peer.get().is_some()).await;
         assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == QUEUE_BYTES_MAX));
         assert_eq!(future::poll_once(b.receive()).await, None);
         b.expect_frame(b"held back").await;

@@ -11,7 +11,7 @@ use crate::parts::FRAME_BYTES_MAX;
 
 const MAGIC: [u8; 8] = *b"SUNSRAFT";
 const VERSION: u32 = 1;
-/// The size of the preamble, and of each packet's head.
+/// The size of a packet header, and also of the magic and version that start a connection.
 const HEADER_BYTES: usize = 12;
 const GREETING_BYTES_MAX: usize = 8 + Address::BYTES_MAX;
 /// A special length value, meaning that the sender sends nothing more on this connection.

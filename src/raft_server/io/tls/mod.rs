@@ -1,4 +1,4 @@
-//! Mutual TLS for the bundled transport. `sunstar_tls` verifies certificates and has the sessions.
+//! Mutual TLS for the built-in TCP transport. `sunstar_tls` verifies certificates and implements TLS sessions.
 
 mod config;
 mod renewal;

@@ -33,9 +33,9 @@ pub(crate) struct Certificates {
 struct CertificateWatcher {
     config: TlsConfig,
     address: Address,
-    /// The files as they were just before the certificates in use were loaded.
+    /// The contents of the TLS files just before the current certificates were loaded, to detect changes.
     loaded: FileContents,
-    /// The attempts in a row that have failed, modulo [`POLLS_PER_WARNING`].
+    /// The number of consecutive failures to reload the certificates, modulo [`POLLS_PER_WARNING`].
     failures: u32,
 }
 

@@ -10,7 +10,7 @@ use crate::protocol::context::Context;
 impl Replica {
     /// Returns the load level that decides which messages a lane accepts from its leader.
     pub(super) fn load_level(&self, context: &Context, lane: &Lane) -> Fitness {
-        // Throttle only lanes with unmerged committed entries, because the lane that the merge waits for must progress.
+        // Throttle only lanes whose committed entries wait for another lane, because the slowest lane must catch up.
         let is_ahead =
             || self.merge.point(lane.log).is_some_and(|it| it.index < lane.raft.commit_index());
         let is_saturated =
@@ -23,7 +23,7 @@ impl Replica {
     }
 
     /// Whether this member may propose or forward an entry of this size.
-    pub(super) fn has_capacity(&self, context: &Context, lane: &Lane, bytes: usize) -> bool {
+    pub(super) fn can_accept_entry(&self, context: &Context, lane: &Lane, bytes: usize) -> bool {
         context.journal.has_capacity()
             && self.merge.admit(lane.log, bytes).is_ok()
             && !self.is_sync_overdue(context)
@@ -35,12 +35,12 @@ impl Replica {
     }
 
     /// Whether commands are rejected because this host's disk is full, or no majority has disk space.
-    pub(super) fn lacks_space(&self, context: &Context) -> bool {
+    pub(super) fn lacks_disk_space(&self, context: &Context) -> bool {
         let voters = &self.lanes[0].raft.configuration().voters;
-        let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_full);
+        let is_full = |node: NodeId| context.peers.health(node).is_some_and(|it| it.is_disk_full);
         let with_space =
             voters.iter().filter(|&&node| self.can_reach(context, node) && !is_full(node));
-        context.journal.is_full()
+        context.journal.is_disk_full()
             || voters.iter().copied().any(is_full) && 2 * with_space.count() <= voters.len()
     }
 }

@@ -20,29 +20,29 @@ const IDLE_SYNC_ELECTION_TIMEOUTS: u64 = 3;
 
 impl Replica {
     /// Applies entries within this event-loop turn's budget, and answers the reads that become ready.
-    pub(super) fn apply(
+    pub(super) fn apply_entries(
         &mut self,
         context: &mut Context,
         work: &mut Backlog,
     ) -> Result<(), Reason> {
-        if self.is_loading() {
+        if self.is_loading_snapshot() {
             return Ok(());
         }
-        if self.applying.budget_bytes > 0
-            && let Some(partial) = self.applying.partial_entry.take()
+        if self.apply_state.budget_bytes > 0
+            && let Some(partial) = self.apply_state.partial_entry.take()
         {
             self.execute(context, partial)?;
             // Stop at this entry boundary. Otherwise a slow machine might always pause mid-entry, starving reads and
             // snapshots.
-            self.applying.budget_bytes = 0;
+            self.apply_state.budget_bytes = 0;
         }
-        while self.applying.budget_bytes > 0
+        while self.apply_state.budget_bytes > 0
             && let Some(merged) = self.merge.take_merged(self.clock.read(context.now))
         {
             self.apply_entry(context, work, merged)?;
         }
         self.machine.commit()?;
-        if !self.applying.is_mid_entry() {
+        if !self.apply_state.is_mid_entry() {
             work.reads.answer_applied(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
@@ -56,23 +56,24 @@ impl Replica {
         work: &mut Backlog,
         Merged { lane, entry, .. }: Merged,
     ) -> Result<(), Reason> {
-        self.applying.budget_bytes = self.applying.budget_bytes.saturating_sub(entry.cost());
-        self.snapshots.count_applied(entry.cost());
+        self.apply_state.budget_bytes = self.apply_state.budget_bytes.saturating_sub(entry.cost());
+        self.snapshots.add_applied_bytes(entry.cost());
         match entry.content {
             Content::Commands(payload) => {
                 if self.machine.stored().is_some() {
                     self.snapshots.idle_sync_at =
-                        context.after_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
+                        context.after_election_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
                 }
                 let decoded = Payload::decode(&payload)?;
                 let mut replies = work.commands.take_replies(context.now, &payload).into_iter();
                 match decoded {
-                    Payload::Change(change) => {
+                    Payload::MembershipChange(change) => {
                         self.apply_change(context, change, replies.next())?;
                     }
                     Payload::Commands(commands) => {
-                        let (remaining_bytes, time) = (commands.remaining_bytes(), entry.timestamp);
-                        let partial = PartialEntry { payload, remaining_bytes, time, replies };
+                        let (remaining_bytes, log_time) =
+                            (commands.remaining_bytes(), entry.timestamp);
+                        let partial = PartialEntry { payload, remaining_bytes, log_time, replies };
                         self.execute(context, partial)?;
                     }
                 }
@@ -96,24 +97,24 @@ impl Replica {
             let done = match entry.replies.next() {
                 Some(PendingReply::Output(done)) => Some(done),
                 Some(mut other) => {
-                    other.answer_ordered();
+                    other.answer_order_waiter();
                     None
                 }
                 None => None,
             };
-            let position = Position { index: self.applied_count, time: entry.time };
+            let position = Position { index: self.applied_count, time: entry.log_time };
             // Assign only on error: copying the large `Result` after each command would stall on the machine's memory
             // writes.
             if let Err(reason) = self.machine.apply(command, position, done) {
                 result = Err(reason);
             }
             if result.is_err() || context.is_turn_overdue() {
-                self.applying.budget_bytes = 0;
+                self.apply_state.budget_bytes = 0;
                 break;
             }
         }
         entry.remaining_bytes = commands.remaining_bytes();
-        self.applying.partial_entry = Some(entry).filter(|entry| entry.remaining_bytes > 0);
+        self.apply_state.partial_entry = Some(entry).filter(|entry| entry.remaining_bytes > 0);
         result
     }
 }

@@ -16,11 +16,12 @@ const CLOSED_LOOP_THRESHOLD: u8 = 8;
 #[derive(Default)]
 pub(super) struct BatchDelay {
     round_time: RoundTime,
-    /// The number of answered commands whose callers have not resubmitted yet.
+    /// The number of commands that the next batch may wait for: one per answered caller that has not resubmitted.
     expected_commands: usize,
     resubmit_deadline: Time,
-    /// A score that rises when all answered callers promptly submit another command, and falls when some do not.
-    closed_loop_score: u8,
+    /// Estimates whether delaying a batch will enlarge it. Rises when all answered callers promptly submit another
+    /// command, and falls when some do not.
+    resubmit_score: u8,
 }
 
 impl BatchDelay {
@@ -37,14 +38,14 @@ impl BatchDelay {
     pub(super) fn record_submit(&mut self, now: Time) {
         self.expire_expected_commands(now);
         if self.expected_commands == 1 {
-            self.closed_loop_score = (self.closed_loop_score + 1).min(2 * CLOSED_LOOP_THRESHOLD);
+            self.resubmit_score = (self.resubmit_score + 1).min(2 * CLOSED_LOOP_THRESHOLD);
         }
         self.expected_commands = self.expected_commands.saturating_sub(1);
     }
 
     /// Returns when a batch of `bytes` may be sent. `in_flight_since` is when the oldest unanswered batch was sent.
     pub(super) fn send_at(&self, bytes: usize, in_flight_since: Option<Time>) -> Time {
-        if self.closed_loop_score < CLOSED_LOOP_THRESHOLD
+        if self.resubmit_score < CLOSED_LOOP_THRESHOLD
             || bytes > RoundTime::BYTES_MAX
             || !self.round_time.is_short()
         {
@@ -59,8 +60,8 @@ impl BatchDelay {
 
     fn expire_expected_commands(&mut self, now: Time) {
         if self.expected_commands > 0 && now > self.resubmit_deadline {
-            (self.expected_commands, self.closed_loop_score) =
-                (0, self.closed_loop_score.saturating_sub(2));
+            (self.expected_commands, self.resubmit_score) =
+                (0, self.resubmit_score.saturating_sub(2));
         }
     }
 }

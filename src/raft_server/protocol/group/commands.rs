@@ -31,28 +31,28 @@ const BATCH_TARGET_BYTES: usize = 256 << 10;
 /// The size limit of proposed but unapplied entries. Further batches stay queued.
 const SENT_BYTES_MAX: usize = 16 << 20;
 /// The approximate memory of a pending request, excluding its command.
-pub(super) const CALL_OVERHEAD_BYTES: usize = 128;
+pub(super) const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 /// The pending response to one command.
 pub(crate) enum PendingReply {
     Output(OutputSender),
-    /// A response that is sent as soon as the command's position in the merged order is final.
+    /// A response that is sent before the command is applied, once its order among all lanes' commands is final.
     WhenOrdered(Callback<()>),
-    Change(Callback<()>),
+    MembershipChange(Callback<()>),
     Answered,
 }
 
 pub(super) struct CommandQueue {
     proposer_id: u64,
     batch_count: u64,
-    attempt_count: u64,
+    proposal_count: u64,
     /// The unsent batches by number, so that a retried batch precedes later ones.
     unsent: BTreeMap<u64, Batch>,
-    /// The proposed batches, keyed by attempt number.
+    /// The command batches proposed to Raft, keyed by the proposal's sequence number, which a retry renews.
     sent: BTreeMap<u64, SentBatch>,
-    /// The attempt numbers of committed batches whose callers still wait for the merged order to become final.
-    awaiting_order: Vec<u64>,
-    /// The number of the last proposal attempt before a snapshot from another member was installed.
+    /// The keys in `sent` of committed batches whose callers wait until their order among all lanes is final.
+    awaiting_final_order: Vec<u64>,
+    /// The sequence number of this server's last proposal before it installed another member's snapshot.
     pre_snapshot_attempt: u64,
     /// The memory cost of all queued and proposed batches.
     bytes: usize,
@@ -61,8 +61,8 @@ pub(super) struct CommandQueue {
     last_batch_size: (usize, usize),
     /// The end of the backoff after a rejected proposal.
     backoff_until: Time,
-    /// A lower bound on the batches' deadlines.
-    expires_at: Time,
+    /// When to next check for timeouts: no later than the earliest deadline of a command batch.
+    next_expiry_at: Time,
     batch_delay: BatchDelay,
 }
 
@@ -72,7 +72,7 @@ struct Batch {
     payload: PayloadBuf,
     /// One pending response per command.
     replies: Vec<PendingReply>,
-    has_enqueues: bool,
+    has_order_waiters: bool,
     /// The deadline of the batch's first command.
     deadline: Time,
 }
@@ -85,7 +85,7 @@ struct SentBatch {
     /// The index of the batch's entry, once committed.
     index: Option<Index>,
     /// Whether Raft has stopped tracking the proposal, because it is committed or its outcome is unknown.
-    is_untracked: bool,
+    untracked_by_raft: bool,
 }
 
 impl CommandQueue {
@@ -93,16 +93,16 @@ impl CommandQueue {
         Self {
             proposer_id,
             batch_count: 0,
-            attempt_count: 0,
+            proposal_count: 0,
             unsent: BTreeMap::new(),
             sent: BTreeMap::new(),
-            awaiting_order: Vec::new(),
+            awaiting_final_order: Vec::new(),
             pre_snapshot_attempt: 0,
             bytes: 0,
             sent_bytes: 0,
             last_batch_size: (0, 0),
             backoff_until: Time(0),
-            expires_at: NEVER,
+            next_expiry_at: NEVER,
             batch_delay: BatchDelay::default(),
         }
     }
@@ -123,8 +123,8 @@ impl CommandQueue {
             .max(self.backoff_until)
     }
 
-    pub(super) fn expires_at(&self) -> Time {
-        self.expires_at
+    pub(super) fn next_expiry_at(&self) -> Time {
+        self.next_expiry_at
     }
 
     pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: PendingReply) {
@@ -147,7 +147,7 @@ impl CommandQueue {
         };
         self.bytes -= batch.memory_cost();
         batch.payload.push(command);
-        batch.has_enqueues |= matches!(reply, PendingReply::WhenOrdered(_));
+        batch.has_order_waiters |= matches!(reply, PendingReply::WhenOrdered(_));
         batch.replies.push(reply);
         self.bytes += batch.memory_cost();
     }
@@ -159,8 +159,8 @@ impl CommandQueue {
         done: Callback<()>,
     ) {
         let mut batch = self.begin_batch(context, change);
-        batch.replies.push(PendingReply::Change(done));
-        self.bytes += CALL_OVERHEAD_BYTES;
+        batch.replies.push(PendingReply::MembershipChange(done));
+        self.bytes += REQUEST_OVERHEAD_BYTES;
         self.unsent.insert(batch.number, batch);
     }
 
@@ -168,12 +168,12 @@ impl CommandQueue {
         let deadline = context.request_deadline();
         self.batch_count += 1;
         self.bytes += payload.len();
-        self.expires_at = self.expires_at.min(deadline);
+        self.next_expiry_at = self.next_expiry_at.min(deadline);
         Batch {
             number: self.batch_count,
             payload,
             replies: Vec::new(),
-            has_enqueues: false,
+            has_order_waiters: false,
             deadline,
         }
     }
@@ -185,14 +185,15 @@ impl CommandQueue {
     }
 
     /// Dequeues the next batch, to propose it in `lane` and `term`. Returns the attempt number and the entry's payload.
-    pub(super) fn send(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
+    pub(super) fn take_next_proposal(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
-        self.attempt_count += 1;
+        self.proposal_count += 1;
         self.last_batch_size = (batch.payload.len().min(BATCH_TARGET_BYTES), batch.replies.len());
-        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.attempt_count };
+        let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.proposal_count };
         let payload = Bytes::copy_of(batch.payload.with_id(ticket));
         self.sent_bytes += payload.len();
-        let sent = SentBatch { batch, lane, term, sent_at: now, index: None, is_untracked: false };
+        let sent =
+            SentBatch { batch, lane, term, sent_at: now, index: None, untracked_by_raft: false };
         self.sent.insert(ticket.attempt, sent);
         (ticket.attempt, payload)
     }
@@ -234,19 +235,19 @@ impl CommandQueue {
     }
 
     /// Records that Raft has stopped tracking a proposed batch without rejecting it.
-    pub(super) fn mark_untracked(&mut self, attempt: u64) {
-        self.sent.entry(attempt).and_modify(|sent| sent.is_untracked = true);
+    pub(super) fn mark_untracked_by_raft(&mut self, attempt: u64) {
+        self.sent.entry(attempt).and_modify(|sent| sent.untracked_by_raft = true);
     }
 
     pub(super) fn snapshot_installed(&mut self) {
-        self.pre_snapshot_attempt = self.attempt_count;
+        self.pre_snapshot_attempt = self.proposal_count;
     }
 
     /// Fails the proposed batches that an installed snapshot may include. `merged_index` returns a lane's applied
     /// index. All committed entries must have been passed to [`Self::mark_committed`].
     pub(super) fn fail_if_in_snapshot(&mut self, merged_index: impl Fn(u16) -> Index) {
         let is_gone = |sent: &SentBatch| {
-            sent.index.map_or(sent.is_untracked, |index| index <= merged_index(sent.lane))
+            sent.index.map_or(sent.untracked_by_raft, |index| index <= merged_index(sent.lane))
         };
         let gone = self.sent.range(..=self.pre_snapshot_attempt).filter(|(_, sent)| is_gone(sent));
         for attempt in gone.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
@@ -259,19 +260,19 @@ impl CommandQueue {
         let Some(attempt) = self.own_attempt_number(payload) else { return };
         if let Some(sent) = self.sent.get_mut(&attempt) {
             sent.index = Some(index);
-            self.awaiting_order.extend(sent.batch.has_enqueues.then_some(attempt));
+            self.awaiting_final_order.extend(sent.batch.has_order_waiters.then_some(attempt));
         }
     }
 
-    /// Answers the `enqueue` requests up to each lane's `fixed_index`, whose order is final. Returns whether any were
-    /// answered.
-    pub(super) fn answer_ordered(&mut self, fixed_index: impl Fn(u16) -> Index) -> bool {
+    /// Answers the callers that wait only for their command's order to be final, which it is up to each lane's
+    /// `fixed_index`. Returns whether any were answered.
+    pub(super) fn answer_order_waiters(&mut self, fixed_index: impl Fn(u16) -> Index) -> bool {
         let mut has_answered = false;
-        self.awaiting_order.retain(|attempt| {
+        self.awaiting_final_order.retain(|attempt| {
             let Some(sent) = self.sent.get_mut(attempt) else { return false };
             let is_fixed = sent.index.is_some_and(|index| index <= fixed_index(sent.lane));
             if is_fixed {
-                sent.batch.replies.iter_mut().for_each(PendingReply::answer_ordered);
+                sent.batch.replies.iter_mut().for_each(PendingReply::answer_order_waiter);
                 has_answered = true;
             }
             !is_fixed
@@ -291,7 +292,7 @@ impl CommandQueue {
 
     /// Extends the deadlines of committed batches to `until`, because they only wait for a busy state machine.
     pub(super) fn extend_deadlines(&mut self, now: Time, until: Time) {
-        if now >= self.expires_at {
+        if now >= self.next_expiry_at {
             for sent in self.sent.values_mut().filter(|sent| sent.index.is_some()) {
                 sent.batch.deadline = sent.batch.deadline.max(until);
             }
@@ -300,14 +301,14 @@ impl CommandQueue {
 
     /// Fails the batches whose deadline has passed. Returns whether there were any.
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
-        if now < self.expires_at {
+        if now < self.next_expiry_at {
             return false;
         }
         let before = self.bytes;
         self.fail_queued(|batch| batch.deadline <= now, reason);
         self.fail_sent(|sent| sent.batch.deadline <= now, reason);
         let batches = self.unsent.values().chain(self.sent.values().map(|sent| &sent.batch));
-        self.expires_at = batches.map(|batch| batch.deadline).min().unwrap_or(NEVER);
+        self.next_expiry_at = batches.map(|batch| batch.deadline).min().unwrap_or(NEVER);
         self.bytes < before
     }
 
@@ -369,13 +370,13 @@ impl CommandQueue {
 
 impl Batch {
     fn memory_cost(&self) -> usize {
-        self.payload.len() + self.replies.len() * CALL_OVERHEAD_BYTES
+        self.payload.len() + self.replies.len() * REQUEST_OVERHEAD_BYTES
     }
 }
 
 impl PendingReply {
-    /// Answers the caller if it waits only for the command to be ordered.
-    pub(super) fn answer_ordered(&mut self) {
+    /// Answers the caller if it waits only until the command's position is final, not for its output.
+    pub(super) fn answer_order_waiter(&mut self) {
         match std::mem::replace(self, Self::Answered) {
             Self::WhenOrdered(done) => done(Ok(())),
             other => *self = other,
@@ -385,7 +386,7 @@ impl PendingReply {
     pub(super) fn fail(self, error: Error) {
         match self {
             Self::Output(done) => done.send(Err(error)),
-            Self::WhenOrdered(done) | Self::Change(done) => done(Err(error)),
+            Self::WhenOrdered(done) | Self::MembershipChange(done) => done(Err(error)),
             Self::Answered => {}
         }
     }

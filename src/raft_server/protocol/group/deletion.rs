@@ -12,10 +12,10 @@ use crate::parts::StorageError;
 use crate::protocol::context::Context;
 use crate::protocol::jobs::{Job, JobResult, LoadedGroup};
 use crate::protocol::payload::Payload;
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 pub(super) struct Deletion {
-    /// Whether to keep the tombstone. Initially the caller's choice; cleared after loading if none is needed.
+    /// Whether to keep a record that the group was deleted. Set by the caller; cleared after loading if not needed.
     pub keeps_tombstone: bool,
 }
 
@@ -45,7 +45,7 @@ impl Deletion {
             ) => self.keeps_tombstone = false,
             JobResult::Save(Ok(_)) => {}
             // Deletion must also work on a full disk, so continue without a tombstone.
-            JobResult::Save(Err(_)) if context.journal.is_full() && !self.keeps_tombstone => {}
+            JobResult::Save(Err(_)) if context.journal.is_disk_full() && !self.keeps_tombstone => {}
             JobResult::Load(Err(reason)) | JobResult::Save(Err(reason)) => return Err(reason),
             JobResult::RemoveSnapshot(removed) => return removed.and(Err(Reason::Stopped)),
             _ => unreachable!("a deletion has no other jobs"),
@@ -68,9 +68,9 @@ impl Deletion {
     }
 }
 
-/// Builds a tombstone with the membership that results from all logged changes.
+/// Builds the snapshot header that marks the group as deleted here, with the members after all logged changes.
 fn tombstone_of((snapshot, logs): LoadedGroup) -> SnapshotHeader {
-    let mut header = SnapshotHeader { contents: BodyKind::Tombstone, ..snapshot.header };
+    let mut header = SnapshotHeader { body_kind: SnapshotBodyKind::Tombstone, ..snapshot.header };
     for change in
         unapplied_entries(&header, logs).iter().filter_map(|it| Payload::decode_change(&it.payload))
     {

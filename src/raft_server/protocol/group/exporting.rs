@@ -19,15 +19,15 @@ impl Replica {
         work: &mut Backlog,
     ) -> Result<(), Reason> {
         while self.can_snapshot()
-            && let Some(export) = self.snapshots.exports.pop()
+            && let Some(export) = self.snapshots.pending_exports.pop()
         {
             let header = self.snapshot_header();
-            let commands = header.state_command_count();
-            let mut time =
+            let applied_count = header.state_command_count();
+            let mut log_time =
                 header.cut.lanes.values().map(|point| point.timestamp).max().unwrap_or_default();
-            let mut unapplied = self.commands_after(commands, &mut time)?;
-            unapplied.retain(|_| export.includes_unapplied);
-            let front = ExportPreamble { commands, time, unapplied }.into_parts();
+            let mut unapplied_entries = self.commands_after(applied_count, &mut log_time)?;
+            unapplied_entries.retain(|_| export.includes_unapplied);
+            let front = ExportPreamble { applied_count, log_time, unapplied_entries }.into_parts();
             let records = self.machine.snapshot(context.new_snapshot_id());
             work.begin_job(context, |wanted| Job::Export(export, front, records, wanted));
         }

@@ -12,7 +12,8 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 
 impl Lane {
-    /// Marks the sender as ready to vote if `message` says so. A founder announces that only once it is durable.
+    /// Marks the sender, an initial member, as ready to vote if `message` says so. It says so only once that state is
+    /// durable.
     pub(super) fn record_ready_founder(&mut self, message: &Message) {
         if matches!(message.body, MessageBody::SurveyResponse { standing, .. } if standing.certain)
         {
@@ -32,13 +33,13 @@ impl Lane {
     /// Raft itself ignores these unsolicited responses.
     pub(super) fn announce_ready(&mut self, context: &Context) {
         if self.next_ready_announcement() <= context.now {
-            self.announce_at = context.now + Micros(2 * context.heartbeat_interval.0);
+            self.announce_ready_at = context.now + Micros(2 * context.heartbeat_interval.0);
             self.raft.tell_certain(&mut self.output);
         }
     }
 
     pub(super) fn next_ready_announcement(&self) -> Time {
         let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
-        if is_ready { self.announce_at } else { NEVER }
+        if is_ready { self.announce_ready_at } else { NEVER }
     }
 }

@@ -20,7 +20,7 @@ use crate::protocol::context::Context;
 use crate::protocol::export::{ExportPreamble, ImportRequest};
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 const SNAPSHOT_INDEX: Index = Index(1);
 const SNAPSHOT_TERM: Term = Term(1);
@@ -28,29 +28,30 @@ const SNAPSHOT_TERM: Term = Term(1);
 pub(crate) struct Importer {
     header: SnapshotHeader,
     /// The data to import. `None` once the job that stores the snapshot has started.
-    import: Option<ImportRequest>,
+    request: Option<ImportRequest>,
 }
 
 impl Importer {
     pub(crate) fn new(context: &mut Context, import: ImportRequest) -> Result<Self, ConfigError> {
-        let InitialConfig { members, lanes } = import.founding.clone();
+        let InitialConfig { members, lanes } = import.initial_config.clone();
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
         let config = InitialConfig { members: alone, lanes };
-        let founding = FoundingRecord { identity: context.random.u64(..), config };
+        let founding = FoundingRecord { unique_id: context.random.u64(..), config };
         let roster = Roster { generation: IMPORT_GENERATION, members, ..founding.first_roster() };
-        let ExportPreamble { commands, time, .. } = import.preamble;
+        let ExportPreamble { applied_count: commands, log_time, .. } = import.preamble;
         let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding.log_ids(import.group)) };
         for point in cut.lanes.values_mut() {
             *point = Point {
                 index: SNAPSHOT_INDEX,
                 term: SNAPSHOT_TERM,
-                timestamp: time,
+                timestamp: log_time,
                 ..Point::default()
             };
         }
-        let header = SnapshotHeader { founding, roster, commands, cut, contents: BodyKind::PLAIN };
-        Ok(Self { header, import: Some(import) })
+        let header =
+            SnapshotHeader { founding, roster, commands, cut, body_kind: SnapshotBodyKind::PLAIN };
+        Ok(Self { header, request: Some(import) })
     }
 
     /// Handles a job's result and starts the next step of the import. Returns [`Reason::Stopped`] when finished.
@@ -65,15 +66,18 @@ impl Importer {
             JobResult::Save(saved) => Some(saved?),
             _ => unreachable!("an import has no other jobs"),
         };
-        let import = self.import.as_ref().ok_or(Reason::Stopped)?;
-        match stored.map(|snapshot| snapshot.header.contents) {
+        let import = self.request.as_ref().ok_or(Reason::Stopped)?;
+        match stored.map(|snapshot| snapshot.header.body_kind) {
             None => {
                 let roster = self.header.founding.first_roster();
-                let tombstone =
-                    SnapshotHeader { roster, contents: BodyKind::Tombstone, ..self.header.clone() };
+                let tombstone = SnapshotHeader {
+                    roster,
+                    body_kind: SnapshotBodyKind::Tombstone,
+                    ..self.header.clone()
+                };
                 work.save_empty_snapshot(context, tombstone);
             }
-            Some(BodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),
+            Some(SnapshotBodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),
             Some(_) => return Err(Reason::Config(ConfigError::Stored(work.id))),
         }
         Ok(())
@@ -83,8 +87,8 @@ impl Importer {
         for log in self.header.founding.log_ids(work.id) {
             context.journal.begin_log(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
         }
-        let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.time);
-        for (time, payload) in &preamble.unapplied {
+        let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.log_time);
+        for (time, payload) in &preamble.unapplied_entries {
             let (time, payload) = (*time, Bytes::copy_of(payload));
             // Force increasing timestamps, because entries from two lanes of the old group may have had equal ones.
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
@@ -96,7 +100,7 @@ impl Importer {
     }
 
     pub(super) fn after_logs_written(&mut self, context: &mut Context, work: &mut Backlog) {
-        let chunks = self.import.take().expect("the logs are written once").chunks;
+        let chunks = self.request.take().expect("the logs are written once").chunks;
         work.begin_job(context, |_| Job::Import(Box::new(self.header.clone()), chunks));
     }
 }

@@ -17,34 +17,34 @@ use crate::protocol::snapshot::SnapshotHeader;
 
 pub(super) struct Lane {
     pub number: u16,
-    /// The lane's ID in the storage and in the merge.
+    /// The ID of the lane's log, used by the storage and when the lanes' logs are merged.
     pub log: GroupId,
     pub raft: Raft,
     pub output: Output,
-    pub spills: SpilledEntries,
+    pub spilled_entries: SpilledEntries,
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
-    /// The configuration at the last entry that is merged.
+    /// The lane's Raft configuration as of its last entry in the merged order of all lanes.
     pub merged_config: Configuration,
     /// An upper bound on the index of the last membership or leader change, ignoring entries still in `output`.
-    pub last_change: Index,
-    /// The last term whose leader was known.
+    pub last_member_change: Index,
+    /// The last term in which this server knew the lane's leader. Used to count leader changes.
     pub last_leader_term: Term,
     pub leader_changes: u64,
     /// The earliest time at which this leader may transfer leadership to a better node.
-    pub balance_at: Time,
-    /// The timestamp that the merge needs this lane to reach, and when to remind the lane's leader.
-    pub reminder: Option<(WallTime, Time)>,
+    pub leader_transfer_at: Time,
+    /// The timestamp that other lanes' entries wait for this lane to reach, and when to remind its leader of that.
+    pub advance_reminder: Option<(WallTime, Time)>,
     /// Whether this server is stopping, and so starts no election.
     pub is_stopping: bool,
     /// Whether this stopping server has started a leadership transfer.
-    pub is_handed_over: bool,
+    pub began_handover: bool,
     /// The earliest time of the next Raft tick, while this server is removed from the group.
-    pub tick_after: Time,
+    pub earliest_tick_at: Time,
     /// The founding voters that have not announced readiness. Used only before the first election.
     pub unready_founders: Vec<NodeId>,
     /// When this server next announces its readiness to vote. Used only before the first election.
-    pub announce_at: Time,
+    pub announce_ready_at: Time,
 }
 
 impl Lane {
@@ -82,27 +82,27 @@ impl Lane {
         };
         let (committed_term, merged_config) = (snapshot.term, snapshot.configuration.clone());
         let founders = header.founding.config.members.voters.keys().copied();
-        let last_change = entries.iter().rfind(|entry| is_roster_change(entry));
-        let last_change = last_change.map_or(Index::ZERO, |entry| entry.index);
+        let last_member_change = entries.iter().rfind(|entry| is_membership_change(entry));
+        let last_member_change = last_member_change.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,
             log,
             raft: Raft::with_life(context.now, config, stored, context.random.u64(..)),
             output: Output::default(),
-            spills: SpilledEntries::default(),
+            spilled_entries: SpilledEntries::default(),
             committed_term,
             merged_config,
-            last_change,
+            last_member_change,
             last_leader_term: Term::ZERO,
             leader_changes: 0,
-            balance_at: context.now,
-            reminder: None,
+            leader_transfer_at: context.now,
+            advance_reminder: None,
             is_stopping: false,
-            is_handed_over: false,
-            tick_after: context.now,
+            began_handover: false,
+            earliest_tick_at: context.now,
             unready_founders: founders.filter(|&node| node != context.node()).collect(),
-            announce_at: context.now,
+            announce_ready_at: context.now,
         })
     }
 
@@ -116,7 +116,8 @@ impl Lane {
             self.last_leader_term = self.raft.term();
             self.leader_changes += 1;
         }
-        // Check again: the input may have started the first term, and Raft sets no timer while elections are forbidden.
+        // Recheck whether this member may campaign: the input may have started the first term, and Raft sets no timer
+        // while elections are forbidden.
         self.update_campaign_ban();
     }
 
@@ -147,7 +148,7 @@ impl Lane {
     }
 }
 
-pub(super) fn is_roster_change(entry: &Entry) -> bool {
+pub(super) fn is_membership_change(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command && Payload::decode_change(&entry.payload).is_some()
 }
 

@@ -18,15 +18,15 @@ impl Replica {
         let Some(successor) = self.transfer_target(context, &self.lanes[at]) else { return };
         let lane = &mut self.lanes[at];
         if lane.is_stopping {
-            lane.is_handed_over |=
+            lane.began_handover |=
                 lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
-        } else if context.now >= lane.balance_at {
+        } else if context.now >= lane.leader_transfer_at {
             let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
             let has_begun =
                 is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
             // Back off for a long time, because a failed transfer blocks proposals for an election timeout.
-            lane.balance_at = if has_begun {
-                context.after_timeouts(10)
+            lane.leader_transfer_at = if has_begun {
+                context.after_election_timeouts(10)
             } else {
                 context.now + context.heartbeat_interval
             };
@@ -36,7 +36,7 @@ impl Replica {
     pub(super) fn handover_deadlines(&self, context: &Context) -> impl Iterator<Item = Time> {
         let is_due =
             move |lane: &&Lane| !lane.is_stopping && self.transfer_target(context, lane).is_some();
-        self.lanes.iter().filter(is_due).map(|lane| lane.balance_at)
+        self.lanes.iter().filter(is_due).map(|lane| lane.leader_transfer_at)
     }
 
     /// Returns the node to which this server should transfer the lane's leadership, if any.
@@ -47,13 +47,14 @@ impl Replica {
         let (own, peers) = (context.node(), &context.peers);
         let is_eligible = |node| {
             self.can_reach(context, node)
-                && peers.health(node).is_none_or(|it| !it.is_full && !it.is_slow)
+                && peers.health(node).is_none_or(|it| !it.is_disk_full && !it.is_disk_slow)
         };
         if lane.is_stopping {
             let any_reachable = || lane.raft.successor(|node| self.can_reach(context, node));
             return lane.raft.successor(is_eligible).or_else(any_reachable);
         }
-        // Keep leading until the term's first commit sets `balance_at`, because the preferred leader may be shutting down.
+        // Transfer no leadership before this term's first commit, which schedules the transfer (`leader_transfer_at`), because
+        // the preferred leader may be shutting down.
         if lane.committed_term != lane.raft.term() {
             return None;
         }
@@ -62,14 +63,17 @@ impl Replica {
                 && is_eligible(node)
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
-        if context.journal.is_full() || context.journal.is_slow() || self.is_sync_overdue(context) {
+        if context.journal.is_disk_full()
+            || context.journal.is_disk_slow()
+            || self.is_sync_overdue(context)
+        {
             // A stalled disk cannot store a vote. If the other voters lack a majority, keep leading so that reads still
             // work.
             let voters = &lane.raft.configuration().voters;
             let can_elect =
                 2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
             let successor = lane.raft.successor(may_lead);
-            return successor.filter(|_| can_elect || !context.journal.is_slow());
+            return successor.filter(|_| can_elect || !context.journal.is_disk_slow());
         }
         let preferred = lane.raft.config().preferred_leader.filter(|&node| may_lead(node));
         if self.lanes.len() == 1 {
@@ -79,7 +83,7 @@ impl Replica {
             if node == own {
                 Some(peers.long_down_nodes())
             } else {
-                peers.health(node).map(|it| &it.unreachable[..])
+                peers.health(node).map(|it| &it.unreachable_peers[..])
             }
         };
         let links = Connectivity { voters: &lane.raft.configuration().voters, missed_by };
@@ -96,8 +100,8 @@ impl Replica {
     }
 
     /// Whether each lane whose leadership was transferred has a new leader. The election may need this member's vote.
-    pub(super) fn has_handed_over(&self) -> bool {
+    pub(super) fn is_handover_complete(&self) -> bool {
         let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
-        self.lanes.iter().filter(|lane| lane.is_handed_over).all(has_successor)
+        self.lanes.iter().filter(|lane| lane.began_handover).all(has_successor)
     }
 }

@@ -26,30 +26,30 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{GroupInfo, HostMsg, SenderInfo};
 use crate::protocol::payload::PayloadBuf;
-use crate::protocol::roster::{Change, Roster, raft_config};
+use crate::protocol::roster::{MembershipChange, Roster, raft_config};
 
 /// The interval between Raft ticks on a server that was removed from its group, in election timeouts.
-const REMOVED_TICK_TIMEOUTS: u64 = 60;
+const TIMEOUTS_PER_REMOVED_TICK: u64 = 60;
 
 impl Replica {
     pub(super) fn apply_change(
         &mut self,
         context: &mut Context,
-        change: Change,
+        change: MembershipChange,
         reply: Option<PendingReply>,
     ) -> Result<(), Reason> {
         let is_in_a_lane = |node| self.lanes.iter().any(|lane| lane.merged_config.is_member(node));
-        self.steering.was_listed |= self.roster.has_member(context.node());
+        self.steering.was_ever_member |= self.roster.has_member(context.node());
         let result = self.roster.apply(&change, self.charter.config.lanes, is_in_a_lane);
         self.roster_changed(context);
         let deadline = match change {
-            Change::SetLeader(lane, _) if result.is_ok() => {
-                self.lanes[usize::from(lane)].balance_at = context.now;
+            MembershipChange::SetLeader(lane, _) if result.is_ok() => {
+                self.lanes[usize::from(lane)].leader_transfer_at = context.now;
                 context.request_deadline()
             }
             _ => NEVER,
         };
-        if let Some(PendingReply::Change(done)) = reply {
+        if let Some(PendingReply::MembershipChange(done)) = reply {
             let generation = self.roster.generation;
             match &result {
                 Ok(_) => {
@@ -64,8 +64,10 @@ impl Replica {
 
     pub(super) fn roster_changed(&mut self, context: &mut Context) {
         self.steering.request_recheck();
-        self.steering.peer_view.take_if(|info| info.roster.generation < self.roster.generation);
-        for (node, address) in self.newest_roster().addresses() {
+        self.steering
+            .peer_group_info
+            .take_if(|info| info.roster.generation < self.roster.generation);
+        for (node, address) in self.newest_membership().addresses() {
             context.peers.register(context.now, node, address);
         }
         for lane in &mut self.lanes {
@@ -74,8 +76,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn newest_roster(&self) -> &Roster {
-        self.steering.peer_view.as_ref().map_or(&self.roster, |info| &info.roster)
+    pub(super) fn newest_membership(&self) -> &Roster {
+        self.steering.peer_group_info.as_ref().map_or(&self.roster, |info| &info.roster)
     }
 
     /// Whether every lane has exactly the requested voters, and replicates to all requested members.
@@ -88,7 +90,7 @@ impl Replica {
                 && !merged_config.is_staged()
         };
         self.steering.peer_saw_convergence()
-            || self.newest_roster().generation == self.roster.generation
+            || self.newest_membership().generation == self.roster.generation
                 && self.lanes.iter().all(has_members)
     }
 
@@ -101,15 +103,15 @@ impl Replica {
 
     pub(super) fn reconcile_members(&mut self, context: &mut Context, work: &mut Backlog) {
         let own = context.node();
-        if !self.steering.is_settled {
-            self.steering.is_settled = self.change_members(context);
-            self.steering.was_listed |= self.roster.has_member(own);
+        if !self.steering.has_converged {
+            self.steering.has_converged = self.change_members(context);
+            self.steering.was_ever_member |= self.roster.has_member(own);
             // Being absent from the membership does not prove removal, because a later log entry may add this host again.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
             let is_certain =
-                self.steering.peer_saw_convergence() || self.steering.was_listed && !votes;
+                self.steering.peer_saw_convergence() || self.steering.was_ever_member && !votes;
             self.steering.is_removed =
-                is_certain && !self.newest_roster().has_member(own) && self.members_converged();
+                is_certain && !self.newest_membership().has_member(own) && self.members_converged();
         }
         if self.steering.is_removed {
             work.commands.reject_queued(&Reason::NotAMember);
@@ -119,8 +121,9 @@ impl Replica {
         self.answer_change_waiters(context);
         if context.now >= self.steering.next_query_at && self.needs_group_info(own) {
             (self.steering.next_query_at, self.steering.suspects_removal) =
-                (context.after_timeouts(1), false);
-            for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
+                (context.after_election_timeouts(1), false);
+            for (node, _) in self.newest_membership().members.all().filter(|&(node, _)| node != own)
+            {
                 context.outbox.send(node, self.id, &HostMsg::Discover { join: false });
             }
             let is_new = |&hint: &_| {
@@ -143,7 +146,8 @@ impl Replica {
         let is_settled =
             merged == logged && steps.iter().all(Option::is_none) && self.members_converged();
         for (lane, target) in self.lanes.iter_mut().zip(steps) {
-            // Wait until the lane's configuration entry is merged, because an older roster would undo that configuration.
+            // Wait until the lane's latest configuration entry is in the merged order. Until then the target membership
+            // may be outdated, and would undo that entry.
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
@@ -158,9 +162,9 @@ impl Replica {
 
     fn answer_change_waiters(&mut self, context: &Context) {
         for waiter in std::mem::take(&mut self.steering.waiters) {
-            let roster = self.newest_roster();
+            let roster = self.newest_membership();
             let is_done = match waiter.change {
-                Change::SetLeader(lane, node) => {
+                MembershipChange::SetLeader(lane, node) => {
                     self.lanes[usize::from(lane)].raft.leader() == Some(node)
                 }
                 _ => self.members_converged(),
@@ -184,7 +188,7 @@ impl Replica {
         !self.steering.is_removed
             && (self.steering.suspects_removal
                 || is_leaderless
-                || !self.newest_roster().has_member(own))
+                || !self.newest_membership().has_member(own))
     }
 
     pub(super) fn membership_deadline(&self, context: &Context) -> Time {
@@ -200,7 +204,7 @@ impl Replica {
         sender: &SenderInfo<'_>,
         joins: bool,
     ) {
-        let roster = self.newest_roster();
+        let roster = self.newest_membership();
         if joins
             && !roster.has_member(sender.node)
             && work.commands.bytes() < context.config.pending_bytes_max
@@ -214,21 +218,24 @@ impl Replica {
             founding: self.charter.clone(),
             roster: roster.clone(),
             may_have_voted: !(is_founder && self.lanes.iter().all(is_untouched)),
-            has_converged: self.members_converged() && self.is_roster_current(),
+            has_converged: self.members_converged() && self.is_membership_current(),
         };
         context.outbox.reply(sender, self.id, &HostMsg::GroupInfo(Box::new(description)));
     }
 
     fn admit_joiner(&self, context: &mut Context, work: &mut Backlog, joiner: &SenderInfo<'_>) {
-        let (node, group, change) =
-            (joiner.node, self.id, Change::AdmitJoiner(joiner.node, joiner.address.into()));
-        // Validate first: the joiner retries until it is listed, so admissions that always fail would fill the log.
+        let (node, group, change) = (
+            joiner.node,
+            self.id,
+            MembershipChange::AdmitJoiner(joiner.node, joiner.address.into()),
+        );
+        // Validate before proposing: a joining node retries until it is a member, so failing changes would fill the log.
         let tried =
-            self.newest_roster().clone().apply(&change, self.charter.config.lanes, |_| false);
+            self.newest_membership().clone().apply(&change, self.charter.config.lanes, |_| false);
         if let Err(error) = tried.and(context.check_address(&joiner.address.into())) {
             return context.warn_throttled(format_args!("{node} cannot join {group}: {error}"));
         }
-        let vetoed = context.vetoed_joiner.clone();
+        let vetoed = context.last_join_veto.clone();
         if let Some(text) = vetoed.take() {
             context.warn_throttled(format_args!("{text}"));
         }
@@ -241,7 +248,7 @@ impl Replica {
     }
 
     /// Whether the local membership is probably current. After a restart it is the snapshot's, until a leader commits.
-    fn is_roster_current(&self) -> bool {
+    fn is_membership_current(&self) -> bool {
         let follows = |Lane { raft, committed_term, .. }: &Lane| {
             raft.leader().is_some() && raft.doubt().is_none() && *committed_term == raft.term()
         };
@@ -255,10 +262,10 @@ impl Replica {
         work: &mut Backlog,
         sender: &SenderInfo<'_>,
     ) {
-        if context.now >= self.steering.next_notify_at
+        if context.now >= self.steering.notify_ex_member_at
             && !self.peers().any(|node| node == sender.node)
         {
-            self.steering.next_notify_at = context.now + context.heartbeat_interval;
+            self.steering.notify_ex_member_at = context.now + context.heartbeat_interval;
             self.send_group_info(context, work, sender, false);
         }
     }
@@ -267,22 +274,23 @@ impl Replica {
     /// It must still tick, because its log may be newer than the report of its removal and make it a voter again.
     pub(super) fn next_tick_at(&self, lane: &Lane) -> Time {
         let is_throttled = self.steering.is_removed && !lane.is_leader();
-        lane.raft.deadline().max(if is_throttled { lane.tick_after } else { Time(0) })
+        lane.raft.deadline().max(if is_throttled { lane.earliest_tick_at } else { Time(0) })
     }
 
     pub(super) fn tick(&mut self, context: &Context, at: usize) {
         if self.next_tick_at(&self.lanes[at]) <= context.now {
             self.lanes[at].step(context, Input::Tick);
             if self.steering.is_removed {
-                self.lanes[at].tick_after = context.after_timeouts(REMOVED_TICK_TIMEOUTS);
+                self.lanes[at].earliest_tick_at =
+                    context.after_election_timeouts(TIMEOUTS_PER_REMOVED_TICK);
             }
         }
     }
 
     pub(super) fn record_group_info(&mut self, context: &mut Context, description: GroupInfo) {
-        let known = (self.newest_roster().generation, self.steering.peer_saw_convergence());
+        let known = (self.newest_membership().generation, self.steering.peer_saw_convergence());
         if (description.roster.generation, description.has_converged) > known {
-            self.steering.peer_view = Some(description);
+            self.steering.peer_group_info = Some(description);
             self.roster_changed(context);
         }
     }
@@ -307,7 +315,7 @@ impl Replica {
 }
 
 /// Returns the next Raft configuration for a lane, if any. `own` is the lane's current configuration. `merged` and
-/// `logged` are all lanes' configurations at the merge position and at the end of their logs.
+/// `logged` are all lanes' configurations as of their last merged entries and at the end of their logs.
 fn next_configuration(
     wanted: &Members,
     own: &Configuration,

@@ -50,11 +50,11 @@ use super::context::Context;
 use super::deadline::NEVER;
 use super::frame::{HostMsg, SenderInfo};
 use super::jobs::{JobResult, LoadedGroup};
-use super::journal::AfterWrite;
+use super::journal::PostWriteAction;
 use super::machine::Machine;
 use super::payload::PayloadBuf;
 use super::peers::PeerEvent;
-use super::roster::Change;
+use super::roster::MembershipChange;
 use crate::api::config::{Bootstrap, COMMAND_BYTES_MAX, LANES_MAX};
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::{Address, Members};
@@ -63,7 +63,7 @@ use crate::api::status::{Phase, Status};
 
 pub(super) struct Group {
     stage: Stage,
-    work: Backlog,
+    backlog: Backlog,
     /// The deadline for handing over leadership and finishing requests. Set once a stop is requested.
     stop_deadline: Option<Time>,
     stop_waiters: Vec<Callback<()>>,
@@ -90,9 +90,9 @@ enum Stage {
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
     Deleting(Deletion),
-    /// No server runs, and an export is being stored.
+    /// No server runs, and exported state is being imported as the group's data.
     Importing(Box<Importer>),
-    /// No server runs, and the group's data is being read into a machine.
+    /// No server runs, and the stored snapshot and logs are replayed into a state machine to salvage the data.
     Salvaging(Rc<dyn Machine>),
     /// The server waits for its jobs and log writes, so that the group's next server finds the storage idle.
     Stopping(Reason),
@@ -115,7 +115,7 @@ impl Group {
         let discovery = Discovery::new(config.bootstrap, hint);
         let stage = Stage::Loading { machine: machine.clone(), discovery, on_started };
         let mut group = Self::new(context, config.group, stage, stop_reason);
-        group.work.start_load(context, Some(machine));
+        group.backlog.start_load(context, Some(machine));
         group
     }
 
@@ -151,7 +151,7 @@ impl Group {
         let machine =
             if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
         let mut group = Self::new(context, id, stage, Rc::default());
-        group.work.start_load(context, machine);
+        group.backlog.start_load(context, machine);
         group.stop_waiters.push(done);
         group
     }
@@ -164,10 +164,10 @@ impl Group {
     ) -> Self {
         let (commands, reads) =
             (CommandQueue::new(context.random.u64(..)), PendingReads::default());
-        let work = Backlog { id, commands, reads, io_in_flight: 0, cancel_guard: Rc::default() };
+        let backlog = Backlog { id, commands, reads, io_in_flight: 0, cancel_guard: Rc::default() };
         Self {
             stage,
-            work,
+            backlog,
             stop_deadline: None,
             stop_waiters: Vec::new(),
             subscribers: Vec::new(),
@@ -180,7 +180,7 @@ impl Group {
         if let Err(reason) = self.admit_call(context, &call) {
             return call.fail(Error::Rejected(reason));
         }
-        let Backlog { commands, reads, .. } = &mut self.work;
+        let Backlog { commands, reads, .. } = &mut self.backlog;
         match call {
             Call::Submit(command, done) => {
                 commands.push(context, &bytes[command], PendingReply::Output(done));
@@ -193,7 +193,7 @@ impl Group {
                 commands.push_change(context, payload, done);
             }
             Call::Export(export) => match &mut self.stage {
-                Stage::Running(replica) => replica.snapshots.exports.push(export),
+                Stage::Running(replica) => replica.snapshots.pending_exports.push(export),
                 _ => (export.done)(Err(Error::Rejected(Reason::NothingStored))),
             },
             Call::Metrics(done) => {
@@ -204,7 +204,7 @@ impl Group {
             Call::Subscribe(events) => self.subscribers.push(Subscriber::new(events)),
             Call::ReadBarrier(done) => reads.push(context.request_deadline(), done),
             Call::AwaitReady(done) => reads.push(NEVER, done),
-            Call::Snapshot(done) => match &mut self.stage {
+            Call::TakeSnapshot(done) => match &mut self.stage {
                 Stage::Running(replica) => replica.request_snapshot(done),
                 _ => done(Err(Error::Rejected(Reason::NotFound))),
             },
@@ -231,17 +231,20 @@ impl Group {
                 let condition = expected.as_deref().map_or(Ok(()), Members::check);
                 change.check().and(forms).and(condition).map(|()| 0).map_err(Reason::Config)?
             }
-            Call::ReadBarrier(_) | Call::AwaitReady(_) | Call::Snapshot(_) | Call::Export(_) => 0,
+            Call::ReadBarrier(_)
+            | Call::AwaitReady(_)
+            | Call::TakeSnapshot(_)
+            | Call::Export(_) => 0,
         };
         match (&self.stage, call) {
             (Stage::Stopping(reason), _) => return Err(reason.clone()),
             _ if self.stop_deadline.is_some() => return Err(Reason::Stopped),
-            (Stage::Running(_), Call::Snapshot(_) | Call::Export(_)) => {}
+            (Stage::Running(_), Call::TakeSnapshot(_) | Call::Export(_)) => {}
             (Stage::Running(replica), _) if replica.steering.is_removed() => {
                 return Err(Reason::NotAMember);
             }
             (Stage::Running(replica), Call::Reconfigure(change, ..))
-                if let Change::SetLeader(_, node) = **change =>
+                if let MembershipChange::SetLeader(_, node) = **change =>
             {
                 replica.check_may_lead(context, node)?;
             }
@@ -251,14 +254,14 @@ impl Group {
             return Err(Reason::TooLarge { bytes, max: COMMAND_BYTES_MAX });
         }
         // An empty queue admits any size. Otherwise a command larger than the limit could never be admitted.
-        let pending = self.work.commands.bytes() + self.work.reads.bytes();
+        let pending = self.backlog.commands.bytes() + self.backlog.reads.bytes();
         let fits = pending == 0 || pending + bytes <= context.config.pending_bytes_max;
         if fits { Ok(()) } else { Err(Reason::Overloaded) }
     }
 
     /// Starts a graceful stop.
     pub(super) fn begin_stop(&mut self, context: &mut Context) {
-        self.stop_deadline.get_or_insert(context.after_timeouts(1));
+        self.stop_deadline.get_or_insert(context.after_election_timeouts(1));
     }
 
     pub(super) fn receive(
@@ -268,9 +271,9 @@ impl Group {
         message: HostMsg<'_>,
     ) {
         let result = match &mut self.stage {
-            Stage::Running(replica) => replica.receive(context, &mut self.work, sender, message),
+            Stage::Running(replica) => replica.receive(context, &mut self.backlog, sender, message),
             Stage::Discovering { discovery, .. } => {
-                discovery.receive(context, self.work.id, sender, message)
+                discovery.receive(context, self.backlog.id, sender, message)
             }
             // Drop the message in other stages. The sender retransmits important ones.
             _ => Ok(()),
@@ -306,7 +309,7 @@ impl Group {
                 Some(&description.map_or(&initial_state.header.roster, |it| &it.roster).members)
             }
             Stage::Running(replica) if !replica.steering.is_removed() => {
-                Some(&replica.newest_roster().members)
+                Some(&replica.newest_membership().members)
             }
             _ => None,
         }
@@ -319,32 +322,35 @@ impl Group {
     }
 
     /// Runs an action that was waiting for log records to become durable.
-    pub(super) fn after_write(&mut self, context: &mut Context, action: AfterWrite) {
-        self.work.io_in_flight -= usize::from(matches!(action, AfterWrite::Flushed));
+    pub(super) fn after_write(&mut self, context: &mut Context, action: PostWriteAction) {
+        self.backlog.io_in_flight -= usize::from(matches!(action, PostWriteAction::Flushed));
         match (&mut self.stage, action) {
-            (Stage::Running(replica), AfterWrite::LanePersisted { lane, messages, last_entry }) => {
+            (
+                Stage::Running(replica),
+                PostWriteAction::LanePersisted { lane, messages, last_entry },
+            ) => {
                 replica.after_lane_write(context, lane, messages, last_entry);
             }
-            (Stage::Initializing { initial_state, .. }, AfterWrite::Flushed) => {
-                self.work.save_empty_snapshot(context, initial_state.header.clone());
+            (Stage::Initializing { initial_state, .. }, PostWriteAction::Flushed) => {
+                self.backlog.save_empty_snapshot(context, initial_state.header.clone());
             }
-            (Stage::Deleting(deletion), AfterWrite::Flushed) => {
-                let result = deletion.after_logs_removed(context, &mut self.work);
+            (Stage::Deleting(deletion), PostWriteAction::Flushed) => {
+                let result = deletion.after_logs_removed(context, &mut self.backlog);
                 self.stop_on_error(context, result);
             }
-            (Stage::Importing(importing), AfterWrite::Flushed) => {
-                importing.after_logs_written(context, &mut self.work);
+            (Stage::Importing(importing), PostWriteAction::Flushed) => {
+                importing.after_logs_written(context, &mut self.backlog);
             }
             _ => {}
         }
     }
 
     pub(super) fn job_completed(&mut self, context: &mut Context, report: JobResult) {
-        self.work.io_in_flight -= 1;
-        context.transfers.remove_finished(self.work.id, &report);
+        self.backlog.io_in_flight -= 1;
+        context.transfers.remove_finished(self.backlog.id, &report);
         let result = match (&mut self.stage, report) {
             (Stage::Running(replica), report) => {
-                replica.on_job_done(context, &mut self.work, report)
+                replica.on_job_done(context, &mut self.backlog, report)
             }
             (Stage::Loading { .. }, JobResult::Load(loaded)) => {
                 loaded.and_then(|loaded| self.on_loaded(context, loaded))
@@ -366,10 +372,10 @@ impl Group {
                 salvage::replay_logs(&**machine, &snapshot.header, logs).and(Err(Reason::Stopped))
             }),
             (Stage::Deleting(deletion), report) => {
-                deletion.on_job_done(context, &mut self.work, report)
+                deletion.on_job_done(context, &mut self.backlog, report)
             }
             (Stage::Importing(importing), report) => {
-                importing.job_completed(context, &mut self.work, report)
+                importing.job_completed(context, &mut self.backlog, report)
             }
             _ => Ok(()),
         };
@@ -386,7 +392,7 @@ impl Group {
         let tombstone = loaded.take_if(|it| it.0.is_tombstone()).map(|it| it.0.header);
         if tombstone.is_some() {
             // Remove leftover logs, because a deletion or an import may have been interrupted.
-            self.work.remove_logs(context, LANES_MAX);
+            self.backlog.remove_logs(context, LANES_MAX);
         }
         let next = if let Some((snapshot, logs)) = loaded {
             let founded = snapshot.header.founding.config.lanes;
@@ -431,24 +437,24 @@ impl Group {
     }
 
     fn advance_stage(&mut self, context: &mut Context) -> Time {
-        if matches!(&self.stage, Stage::Running(replica) if replica.applying.has_backlog()) {
-            self.work.commands.extend_deadlines(context.now, context.after_timeouts(1));
+        if matches!(&self.stage, Stage::Running(replica) if replica.apply_state.has_backlog()) {
+            self.backlog.commands.extend_deadlines(context.now, context.after_election_timeouts(1));
         }
         let timeout = match &self.stage {
-            Stage::Running(_) if context.journal.is_full() => Reason::DiskFull,
+            Stage::Running(_) if context.journal.is_disk_full() => Reason::DiskFull,
             Stage::Running(replica) if !replica.awaits_founders() => Reason::TimedOut,
             Stage::Discovering { discovery, .. } => discovery
-                .successor_members(context)
+                .members_at_deletion(context)
                 .cloned()
                 .map_or(Reason::NotFound, Reason::Moved),
             _ => Reason::NotFound,
         };
-        let has_expired = self.work.commands.expire(context.now, &timeout)
-            | self.work.reads.expire(context.now, &timeout);
+        let has_expired = self.backlog.commands.expire(context.now, &timeout)
+            | self.backlog.reads.expire(context.now, &timeout);
         let (mut due, mut may_end) = (NEVER, true);
         match &mut self.stage {
             Stage::Discovering { machine, discovery } => {
-                match discovery.advance(context, self.work.id) {
+                match discovery.advance(context, self.backlog.id) {
                     Some(initial) => {
                         let machine = machine.clone();
                         self.initialize(context, machine, initial);
@@ -463,11 +469,11 @@ impl Group {
                 if self.stop_deadline.is_some() {
                     replica.begin_stop();
                 }
-                let result = replica.advance(context, &mut self.work);
-                due = replica.deadline(context, &self.work);
-                may_end = replica.has_handed_over()
-                    && self.work.is_idle()
-                    && !replica.applying.is_mid_entry();
+                let result = replica.advance(context, &mut self.backlog);
+                due = replica.deadline(context, &self.backlog);
+                may_end = replica.is_handover_complete()
+                    && self.backlog.is_idle()
+                    && !replica.apply_state.is_mid_entry();
                 self.stop_on_error(context, result);
             }
             Stage::Loading { .. } | Stage::Initializing { .. } => {}
@@ -481,7 +487,7 @@ impl Group {
             }
             due = due.min(leaves_at);
         }
-        due.min(self.work.commands.expires_at()).min(self.work.reads.expires_at())
+        due.min(self.backlog.commands.next_expiry_at()).min(self.backlog.reads.next_expiry_at())
     }
 
     /// Starts storing a new member's state. The logs are written first, because once the snapshot makes this host a
@@ -492,10 +498,10 @@ impl Group {
         machine: Rc<dyn Machine>,
         initial: InitialState,
     ) {
-        for log in initial.header.founding.log_ids(self.work.id) {
-            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(initial.doubt));
+        for log in initial.header.founding.log_ids(self.backlog.id) {
+            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(initial.possible_loss));
         }
-        self.work.flush_log(context);
+        self.backlog.flush_log(context);
         self.stage = Stage::Initializing { machine, initial_state: Box::new(initial) };
     }
 
@@ -505,20 +511,20 @@ impl Group {
             return;
         }
         if !matches!(reason, Reason::Stopped) {
-            tracing::error!(node = %context.node(), group = %self.work.id, "stopping: {reason}");
+            tracing::error!(node = %context.node(), group = %self.backlog.id, "stopping: {reason}");
         }
         if let Stage::Running(replica) = &self.stage {
             replica.announce_stop(context);
         }
         self.close(&reason);
-        self.work.flush_log(context);
+        self.backlog.flush_log(context);
     }
 
     /// Fails all pending requests, and cancels the jobs.
     fn close(&mut self, reason: &Reason) {
-        self.work.cancel_guard = Rc::default();
-        self.work.commands.fail_all(reason);
-        self.work.reads.fail_all(reason);
+        self.backlog.cancel_guard = Rc::default();
+        self.backlog.commands.fail_all(reason);
+        self.backlog.reads.fail_all(reason);
         match std::mem::replace(&mut self.stage, Stage::Stopping(reason.clone())) {
             // Notify the caller of `start` only after the shutdown, so that it can restart the group at once.
             Stage::Loading { on_started: started, .. } => {
@@ -531,7 +537,7 @@ impl Group {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        matches!(self.stage, Stage::Stopping(_)) && self.work.io_in_flight == 0
+        matches!(self.stage, Stage::Stopping(_)) && self.backlog.io_in_flight == 0
     }
 
     pub(super) fn notify_stopped(self) {
@@ -556,7 +562,7 @@ impl Group {
         };
         Status {
             node: context.node(),
-            group: self.work.id,
+            group: self.backlog.id,
             phase: Phase::Seeking,
             members,
             voters: Vec::new(),

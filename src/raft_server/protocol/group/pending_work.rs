@@ -9,7 +9,7 @@ use super::reads::PendingReads;
 use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::jobs::{CancelToken, Job};
-use crate::protocol::journal::AfterWrite;
+use crate::protocol::journal::PostWriteAction;
 use crate::protocol::machine::Machine;
 use crate::protocol::snapshot::SnapshotHeader;
 
@@ -37,13 +37,13 @@ impl Backlog {
     /// Starts loading the group's stored data, restoring `machine` if one is given.
     pub(super) fn start_load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
         let machine = machine.map(|machine| (machine, context.new_snapshot_id()));
-        self.begin_job(context, |wanted| Job::Load(machine, wanted));
+        self.begin_job(context, |wanted| Job::LoadGroup(machine, wanted));
     }
 
-    /// Begins to store a snapshot without records.
+    /// Starts a job that stores a snapshot with only a header and no state machine data.
     pub(super) fn save_empty_snapshot(&mut self, context: &mut Context, header: SnapshotHeader) {
         self.begin_job(context, |wanted| {
-            Job::Save(Box::new(header), Box::new(std::iter::empty()), wanted)
+            Job::SaveSnapshot(Box::new(header), Box::new(std::iter::empty()), wanted)
         });
     }
 
@@ -55,7 +55,7 @@ impl Backlog {
 
     pub(super) fn flush_log(&mut self, context: &mut Context) {
         self.io_in_flight += 1;
-        context.journal.when_durable(self.id, AfterWrite::Flushed);
+        context.journal.when_durable(self.id, PostWriteAction::Flushed);
     }
 
     pub(super) fn is_idle(&self) -> bool {

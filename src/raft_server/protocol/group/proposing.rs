@@ -5,7 +5,7 @@
 
 use sunstar_raft::{Forwarded, WaitFor};
 
-use super::lane::{Lane, is_roster_change};
+use super::lane::{Lane, is_membership_change};
 use super::pending_work::Backlog;
 use super::replica::Replica;
 use crate::api::error::Reason;
@@ -14,7 +14,7 @@ use crate::protocol::context::Context;
 use crate::protocol::frame::{ChangeDenial, GroupMsg};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::payload::{Payload, ProposalId};
-use crate::protocol::roster::{Change, IMPORT_GENERATION};
+use crate::protocol::roster::{IMPORT_GENERATION, MembershipChange};
 
 const VETO_MESSAGE_CHARS_MAX: usize = 4096;
 
@@ -25,7 +25,7 @@ impl Replica {
         context: &Context,
         Backlog { commands, reads, .. }: &mut Backlog,
     ) {
-        if commands.has_queued() && self.lacks_space(context) {
+        if commands.has_queued() && self.lacks_disk_space(context) {
             commands.reject_queued_commands(&Reason::DiskFull);
         }
         if !commands.has_queued() && !reads.has_queued() || self.awaits_founders() {
@@ -40,10 +40,10 @@ impl Replica {
             return;
         };
         while let Some(buffer) = commands.next_payload(context.now)
-            && self.has_capacity(context, &self.lanes[at], buffer.len())
+            && self.can_accept_entry(context, &self.lanes[at], buffer.len())
         {
             let at = match Payload::decode_request(buffer)
-                .map(|it| self.may_send_change(context, &it))
+                .map(|it| self.may_propose_change(context, &it))
             {
                 None => at,
                 Some(Ok(true)) => 0,
@@ -55,7 +55,7 @@ impl Replica {
             };
             let stamp = self.next_timestamp(context, at);
             let Lane { number, raft, output, .. } = &mut self.lanes[at];
-            let (attempt, payload) = commands.send(context.now, *number, raft.term());
+            let (attempt, payload) = commands.take_next_proposal(context.now, *number, raft.term());
             raft.submit(context.now, stamp, payload, WaitFor::Committed, attempt, output);
         }
         let Lane { raft, output, .. } = &mut self.lanes[at];
@@ -74,14 +74,14 @@ impl Replica {
 
     /// Whether an imported group is still waiting for its initial members to join (see `importing`).
     pub(super) fn awaits_founders(&self) -> bool {
-        self.newest_roster().generation == IMPORT_GENERATION && !self.members_converged()
+        self.newest_membership().generation == IMPORT_GENERATION && !self.members_converged()
     }
 
     /// Whether this member's membership or leader change may be submitted to the first lane now.
-    fn may_send_change(
+    fn may_propose_change(
         &self,
         context: &Context,
-        request: &(Change, Option<Members>),
+        request: &(MembershipChange, Option<Members>),
     ) -> Result<bool, Reason> {
         let (lane, peers, is_conditional) = (&self.lanes[0], &context.peers, request.1.is_some());
         let is_older =
@@ -100,12 +100,12 @@ impl Replica {
     /// Validates a change on the leader. Returns `Ok(false)` while earlier changes are not yet applied.
     fn validate_change(
         &self,
-        (change, expected): &(Change, Option<Members>),
+        (change, expected): &(MembershipChange, Option<Members>),
     ) -> Result<bool, ChangeDenial> {
         let has_pending = |lane: &Lane| {
-            let last_change = lane.last_change.min(lane.raft.last_index());
+            let last_change = lane.last_member_change.min(lane.raft.last_index());
             self.merge.point(lane.log).is_some_and(|point| point.index < last_change)
-                || lane.output.entries.iter().any(is_roster_change)
+                || lane.output.entries.iter().any(is_membership_change)
         };
         if self.lanes.iter().any(has_pending) {
             return Ok(false);
@@ -128,8 +128,8 @@ impl Replica {
         let payload = proposal.payload();
         let validated =
             Payload::decode_request(payload).map(|request| self.validate_change(&request));
-        let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_space(context))) {
-            Ok(is_due) => is_due && self.has_capacity(context, &self.lanes[at], payload.len()),
+        let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_disk_space(context))) {
+            Ok(is_due) => is_due && self.can_accept_entry(context, &self.lanes[at], payload.len()),
             Err(denial) => {
                 let ticket = ProposalId::from_payload(payload).expect("the change was read");
                 self.send(context, proposal.from(), GroupMsg::Denied { proposal: ticket, denial });

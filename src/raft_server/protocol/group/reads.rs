@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Index, Time};
 
-use super::commands::CALL_OVERHEAD_BYTES;
+use super::commands::REQUEST_OVERHEAD_BYTES;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Callback;
 use crate::protocol::deadline::NEVER;
@@ -21,15 +21,15 @@ pub(super) struct PendingReads {
     queued: ReadWaiters,
     /// The readers that wait for a read index, keyed by round.
     awaiting_index: BTreeMap<u64, ReadWaiters>,
-    /// The readers that have a read index, with the lane and index that must be applied.
+    /// The reads that wait for their read index to be applied, each set with its lane and read index.
     awaiting_apply: VecDeque<(u16, Index, ReadWaiters)>,
     /// The number of read index rounds started. Round 0 has no readers.
     round_count: u64,
     pending_count: usize,
     /// The end of the backoff after a failed read index round.
     backoff_until: Time,
-    /// A lower bound on the readers' deadlines.
-    expires_at: Time,
+    /// When to next check for timeouts: no later than the earliest deadline of a pending read.
+    next_expiry_at: Time,
 }
 
 impl Default for PendingReads {
@@ -41,14 +41,14 @@ impl Default for PendingReads {
             round_count: 0,
             pending_count: 0,
             backoff_until: Time(0),
-            expires_at: NEVER,
+            next_expiry_at: NEVER,
         }
     }
 }
 
 impl PendingReads {
     pub(super) fn bytes(&self) -> usize {
-        self.pending_count * CALL_OVERHEAD_BYTES
+        self.pending_count * REQUEST_OVERHEAD_BYTES
     }
 
     pub(super) fn has_queued(&self) -> bool {
@@ -59,17 +59,17 @@ impl PendingReads {
         self.backoff_until
     }
 
-    pub(super) fn expires_at(&self) -> Time {
-        self.expires_at
+    pub(super) fn next_expiry_at(&self) -> Time {
+        self.next_expiry_at
     }
 
     pub(super) fn push(&mut self, deadline: Time, done: Callback<()>) {
         self.pending_count += 1;
-        self.expires_at = self.expires_at.min(deadline);
+        self.next_expiry_at = self.next_expiry_at.min(deadline);
         self.queued.push((deadline, done));
     }
 
-    /// Starts a read index round for the queued readers, if `ask` succeeds.
+    /// Requests one read index for all queued reads. `ask` sends the request, and returns whether it could.
     pub(super) fn begin_round(&mut self, now: Time, ask: impl FnOnce(u64) -> bool) {
         if self.has_queued() && now >= self.backoff_until && ask(self.round_count + 1) {
             self.round_count += 1;
@@ -77,7 +77,7 @@ impl PendingReads {
         }
     }
 
-    pub(super) fn confirm(&mut self, round: u64, lane: u16, index: Index) {
+    pub(super) fn record_read_index(&mut self, round: u64, lane: u16, index: Index) {
         self.awaiting_apply
             .extend(self.awaiting_index.remove(&round).map(|readers| (lane, index, readers)));
     }
@@ -104,7 +104,7 @@ impl PendingReads {
     /// Fails the readers whose deadline has passed. Returns whether there were any.
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
         let before = self.pending_count;
-        if now >= self.expires_at {
+        if now >= self.next_expiry_at {
             self.fail_expired_by(now, reason);
         }
         self.pending_count < before
@@ -115,7 +115,7 @@ impl PendingReads {
     }
 
     fn fail_expired_by(&mut self, time: Time, reason: &Reason) {
-        self.expires_at = NEVER;
+        self.next_expiry_at = NEVER;
         let confirmed = self.awaiting_apply.iter_mut().map(|(.., readers)| readers);
         for readers in confirmed.chain(self.awaiting_index.values_mut()).chain([&mut self.queued]) {
             for (_, done) in readers.extract_if(.., |(deadline, _)| *deadline <= time) {
@@ -123,7 +123,7 @@ impl PendingReads {
                 done(Err(Error::Rejected(reason.clone())));
             }
             let deadlines = readers.iter().map(|(deadline, _)| *deadline);
-            self.expires_at = deadlines.fold(self.expires_at, Time::min);
+            self.next_expiry_at = deadlines.fold(self.next_expiry_at, Time::min);
         }
         self.awaiting_index.retain(|_, readers| !readers.is_empty());
         self.awaiting_apply.retain(|(.., readers)| !readers.is_empty());

@@ -12,7 +12,7 @@ use sunstar_merge::{Merge, MergeConfig};
 use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
-use super::lane::{Lane, is_roster_change, to_merge_entry};
+use super::lane::{Lane, is_membership_change, to_merge_entry};
 use super::pending_work::Backlog;
 use super::state::applying::ApplyState;
 use super::state::membership::MembershipState;
@@ -23,7 +23,7 @@ use crate::parts::{Record, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::frame::{GroupMsg, HostMsg, SenderInfo};
-use crate::protocol::journal::AfterWrite;
+use crate::protocol::journal::PostWriteAction;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 use crate::protocol::peers::PeerEvent;
@@ -39,7 +39,7 @@ pub(super) struct Replica {
     /// The requested members and leaders, as of the last merged entry.
     pub roster: Roster,
     pub lanes: Vec<Lane>,
-    /// Merges the lanes. Every entry taken from it is applied, except the partly applied one in `applying`.
+    /// Merges the lanes' logs into one order. Every entry taken from it is applied, except a partly applied one.
     pub merge: Merge,
     pub machine: Rc<dyn Machine>,
     /// The number of commands applied.
@@ -48,7 +48,7 @@ pub(super) struct Replica {
     pub snapshots: SnapshotState,
     /// The live peers that report not running this group. The lanes treat them as down.
     absent_peers: Vec<NodeId>,
-    pub applying: ApplyState,
+    pub apply_state: ApplyState,
     /// The addresses that the server was started with. The members may have moved there.
     pub address_hints: Vec<Address>,
     pub clock: LogClock,
@@ -83,7 +83,7 @@ impl Replica {
             steering: MembershipState::new(context),
             snapshots: SnapshotState::new(snapshot),
             absent_peers: Vec::new(),
-            applying: ApplyState::default(),
+            apply_state: ApplyState::default(),
             address_hints: Vec::new(),
             clock: LogClock::default(),
             clock_sync_at: context.now,
@@ -108,7 +108,7 @@ impl Replica {
                 && context.peers.address(from).is_some_and(|it| it.as_str() == sender.address)
         };
         match message {
-            HostMsg::Group { identity, body } if identity == self.charter.identity => {
+            HostMsg::Group { identity, body } if identity == self.charter.unique_id => {
                 self.mark_peer_running(context, from);
                 self.notify_ex_member(context, work, sender);
                 return self.handle_message(context, work, from, body);
@@ -127,12 +127,12 @@ impl Replica {
                 }
                 self.send_group_info(context, work, sender, join);
             }
-            HostMsg::Uninitialized(_) if self.newest_roster().has_member(from) => {
+            HostMsg::Uninitialized(_) if self.newest_membership().has_member(from) => {
                 self.send_group_info(context, work, sender, false);
             }
             HostMsg::GroupInfo(description) if description.founding == self.charter => {
                 self.record_group_info(context, *description);
-                // The founding record proves that the sender belongs to this group, even if it is listed at another
+                // The matching random ID proves that the sender is in this group, even if it is listed at another
                 // address.
                 if self.peers().any(|node| node == from) {
                     context.peers.register(context.now, from, &sender.address.into());
@@ -186,18 +186,19 @@ impl Replica {
                 work.commands.fail_denied(ticket, &denial.into());
             }
             GroupMsg::Raft { .. } => {}
-            GroupMsg::AdvanceLane { lane, stamp } => {
+            GroupMsg::AdvanceLane { lane, timestamp } => {
                 let lane = self.lanes.get_mut(usize::from(lane));
-                if let Some(lane) = lane.filter(|lane| stamp > lane.raft.last_timestamp()) {
-                    // Ignore a failure if this member no longer leads, because the sender repeats its request.
-                    _ = lane.raft.propose(context.now, stamp, Bytes::new(), &mut lane.output);
+                if let Some(lane) = lane.filter(|lane| timestamp > lane.raft.last_timestamp()) {
+                    // The proposal fails if this member no longer leads. Ignore that, because the sender repeats its
+                    // request.
+                    _ = lane.raft.propose(context.now, timestamp, Bytes::new(), &mut lane.output);
                 }
             }
             GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
                 self.handle_snapshot_offer(context, work, from, lane, lane_index, merged_index);
             }
             GroupMsg::FetchChunk { transfer_id: transfer, sequence } => {
-                self.serve_fetch(context, from, transfer, sequence);
+                self.serve_chunk_request(context, from, transfer, sequence);
             }
             GroupMsg::Chunk { transfer_id: transfer, sequence, bytes } => {
                 return self.handle_chunk(context, work, (transfer, sequence), bytes);
@@ -219,7 +220,7 @@ impl Replica {
             let input = match event {
                 PeerEvent::Up { node, boot_id } => {
                     if lane.raft.config().preferred_leader == Some(node) {
-                        lane.balance_at = context.after_timeouts(2);
+                        lane.leader_transfer_at = context.after_election_timeouts(2);
                     }
                     Input::PeerUp { peer: node, incarnation: boot_id }
                 }
@@ -242,7 +243,11 @@ impl Replica {
     }
 
     pub(super) fn send(&self, context: &mut Context, to: NodeId, body: GroupMsg<'_>) {
-        context.outbox.send(to, self.id, &HostMsg::Group { identity: self.charter.identity, body });
+        context.outbox.send(
+            to,
+            self.id,
+            &HostMsg::Group { identity: self.charter.unique_id, body },
+        );
     }
 
     pub(super) fn after_lane_write(
@@ -275,15 +280,15 @@ impl Replica {
             self.lanes[at].announce_ready(context);
         }
         self.log_time(context);
-        self.applying.begin_turn(context);
+        self.apply_state.begin_turn(context);
         loop {
             self.dispatch_queued(context, work);
             self.drain_output(context, work);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
-            if work.commands.answer_ordered(fixed_index) {
-                self.applying.yield_to_callers();
+            if work.commands.answer_order_waiters(fixed_index) {
+                self.apply_state.yield_to_callers();
             }
-            self.apply(context, work)?;
+            self.apply_entries(context, work)?;
             work.commands.fail_if_in_snapshot(|lane| {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
             });
@@ -302,15 +307,15 @@ impl Replica {
     pub(super) fn drain_output(&mut self, context: &mut Context, work: &mut Backlog) {
         for at in 0..self.lanes.len() {
             while !self.lanes[at].output.is_empty() {
-                self.send_and_store(context, at);
+                self.flush_lane_output(context, at);
                 self.handle_raft_results(context, work, at);
             }
         }
     }
 
-    fn send_and_store(&mut self, context: &mut Context, at: usize) {
-        let Lane { number, log, raft, output, last_change, .. } = &mut self.lanes[at];
-        let (lane, log, identity) = (*number, *log, self.charter.identity);
+    fn flush_lane_output(&mut self, context: &mut Context, at: usize) {
+        let Lane { number, log, raft, output, last_member_change, .. } = &mut self.lanes[at];
+        let (lane, log, identity) = (*number, *log, self.charter.unique_id);
         for message in output.messages.drain(..) {
             let (to, body) = (message.to, GroupMsg::Raft { lane, message });
             context.outbox.send(to, self.id, &HostMsg::Group { identity, body });
@@ -325,8 +330,8 @@ impl Replica {
                 // overwrite one.
                 self.steering.request_recheck();
             }
-            if is_roster_change(&entry) || entry.index < *last_change {
-                *last_change = entry.index;
+            if is_membership_change(&entry) || entry.index < *last_member_change {
+                *last_member_change = entry.index;
             }
             learn_addresses(context, &entry);
             context.journal.stage(log, Record::Entry(entry));
@@ -340,7 +345,7 @@ impl Replica {
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
         if last_entry.is_some() || !messages.is_empty() {
-            let action = AfterWrite::LanePersisted { lane, messages, last_entry };
+            let action = PostWriteAction::LanePersisted { lane, messages, last_entry };
             context.journal.when_durable(self.id, action);
         }
     }
@@ -350,7 +355,7 @@ impl Replica {
         let retry_at = context.now + Micros(context.heartbeat_interval.0 / 4);
         assert!(lane.output.forwarded.is_empty(), "proposals are accepted as they arrive");
         for read in lane.output.reads.drain(..) {
-            work.reads.confirm(read.context, lane.number, read.index);
+            work.reads.record_read_index(read.context, lane.number, read.index);
         }
         for round in lane.output.reads_failed.drain(..) {
             work.reads.requeue(round, retry_at);
@@ -361,14 +366,14 @@ impl Replica {
                 work.commands.requeue(attempt, retry_at);
                 self.steering.suspect_removal();
             } else {
-                work.commands.mark_untracked(attempt);
+                work.commands.mark_untracked_by_raft(attempt);
             }
         }
         let last = lane.output.committed.last().map(|entry| entry.index);
         for entry in lane.output.committed.drain(..) {
             if entry.term > lane.committed_term {
                 lane.committed_term = entry.term;
-                lane.balance_at = context.after_timeouts(2);
+                lane.leader_transfer_at = context.after_election_timeouts(2);
                 work.commands.requeue_older_terms(lane.number, entry.term);
                 tracing::info!(node = %context.node(), lane = %lane.log, term = %entry.term, "a new term has begun");
             }
@@ -402,26 +407,26 @@ impl Replica {
             lane.raft.note_state(context.now, merged, &mut lane.output);
             let last = lane.raft.last_timestamp();
             let wanted = self.merge.wanted(lane.log, last).filter(|_| !self.steering.is_removed());
-            let reminder = lane.reminder.take().filter(|&(lacked, _)| lacked > last);
-            let Some(stamp) = wanted else { continue };
-            if lane.raft.propose(context.now, stamp, Bytes::new(), &mut lane.output).is_ok() {
+            let reminder = lane.advance_reminder.take().filter(|&(lacked, _)| lacked > last);
+            let Some(timestamp) = wanted else { continue };
+            if lane.raft.propose(context.now, timestamp, Bytes::new(), &mut lane.output).is_ok() {
                 continue;
             }
             let is_due = reminder.is_some_and(|(_, at)| at <= context.now);
-            let next = (stamp, context.now + context.heartbeat_interval);
-            lane.reminder = reminder.filter(|_| !is_due).or(Some(next));
+            let next = (timestamp, context.now + context.heartbeat_interval);
+            lane.advance_reminder = reminder.filter(|_| !is_due).or(Some(next));
             if let Some(leader) = lane.raft.leader().filter(|_| is_due && !lane.is_leader()) {
-                let body = GroupMsg::AdvanceLane { lane: lane.number, stamp };
+                let body = GroupMsg::AdvanceLane { lane: lane.number, timestamp };
                 self.send(context, leader, body);
             }
         }
     }
 
     pub(super) fn deadline(&self, context: &Context, work: &Backlog) -> Time {
-        if self.applying.has_backlog() {
+        if self.apply_state.has_backlog() {
             return context.now;
         }
-        // Queued work that is not backing off waits for a leader or capacity. Both arrive as inputs, so poll slowly.
+        // Queued requests that are not backing off wait for a leader or capacity. Either wakes the group, so poll slowly.
         let retry = |has_queued, held_until: Time| match has_queued {
             true if held_until > context.now => held_until,
             true => context.now + context.heartbeat_interval,
@@ -430,7 +435,7 @@ impl Replica {
         let lane_deadline = |lane: &Lane| {
             self.next_tick_at(lane)
                 .min(lane.next_ready_announcement())
-                .min(lane.reminder.map_or(NEVER, |it| it.1))
+                .min(lane.advance_reminder.map_or(NEVER, |it| it.1))
         };
         [
             retry(work.commands.has_queued(), work.commands.next_send_at()),
@@ -452,7 +457,7 @@ impl Replica {
     }
 
     pub(super) fn close(mut self, reason: &Reason) {
-        self.applying.abandon_entry(reason);
+        self.apply_state.abandon_entry(reason);
         self.steering.fail_waiters(reason);
         self.snapshots.close(reason);
     }

@@ -27,7 +27,7 @@ pub(super) fn replay_logs(
                     machine.apply(command, Position { index, time: entry.timestamp }, None)?;
                 }
             }
-            Payload::Change(change) => {
+            Payload::MembershipChange(change) => {
                 if let Ok(Some(seen)) =
                     roster.apply(&change, header.founding.config.lanes, |_| false)
                 {
@@ -39,7 +39,7 @@ pub(super) fn replay_logs(
     Ok(())
 }
 
-/// The entries with commands or changes that follow a snapshot, in the merged order.
+/// Returns all lanes' command and membership entries after a snapshot, sorted by timestamp.
 pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
     merge_entries(lanes.flat_map(|(point, log)| {
@@ -47,7 +47,7 @@ pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -
     }))
 }
 
-/// Sorts the entries that have commands or changes into the merged order. `entries` must be ordered by lane.
+/// Sorts the command and membership entries by timestamp. `entries` must be ordered by lane, which breaks ties.
 pub(super) fn merge_entries(entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
     let mut entries: Vec<_> = entries
         .filter(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty())

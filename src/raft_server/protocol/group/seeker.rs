@@ -26,18 +26,19 @@ use crate::parts::StoredLog;
 use crate::protocol::context::Context;
 use crate::protocol::frame::{GroupInfo, HostMsg, SenderInfo};
 use crate::protocol::roster::FoundingRecord;
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 #[derive(Clone)]
 pub(super) struct Discovery {
     bootstrap: Bootstrap,
-    /// The hosts that may be members: they treated this host as one, or were listed. Removed if they do not know the group.
+    /// The hosts that may be members, because they treated this host as one or appeared in a member list. A host is
+    /// removed if it reports not knowing the group.
     possible_members: BTreeSet<Address>,
     /// The founding members that have reported having no stored state for the group.
-    empty_founders: BTreeSet<NodeId>,
+    uninitialized_founders: BTreeSet<NodeId>,
     may_create_at: Time,
     next_query_at: Time,
-    /// A member's description of the group that lists this host, once received.
+    /// The group's settings and membership, once a member has sent a version that includes this host.
     group_info: Option<GroupInfo>,
     /// The members with which the group continued after this host left, according to this host's tombstone.
     tombstone_members: Option<Members>,
@@ -47,18 +48,19 @@ pub(super) struct Discovery {
 pub(super) struct InitialState {
     /// The header of the empty snapshot that precedes the group's first entry.
     pub header: SnapshotHeader,
-    pub doubt: Doubt,
-    /// The description received from a member. `None` if this server creates the group.
+    pub possible_loss: Doubt,
+    /// The group's creation settings and membership, as reported by a member. `None` if this server creates it.
     pub group_info: Option<GroupInfo>,
 }
 
 impl Discovery {
     pub(super) fn new(bootstrap: Bootstrap, hint: Option<Address>) -> Self {
-        let (possible_members, empty_founders) = (hint.into_iter().collect(), BTreeSet::new());
+        let (possible_members, uninitialized_founders) =
+            (hint.into_iter().collect(), BTreeSet::new());
         Self {
             bootstrap,
             possible_members,
-            empty_founders,
+            uninitialized_founders,
             may_create_at: Time(0),
             next_query_at: Time(0),
             group_info: None,
@@ -76,7 +78,7 @@ impl Discovery {
         context: &Context,
         tombstone: Option<SnapshotHeader>,
     ) -> Result<(), ConfigError> {
-        self.may_create_at = context.after_timeouts(1);
+        self.may_create_at = context.after_election_timeouts(1);
         let founding = match &self.bootstrap {
             Bootstrap::Create(founding) => founding,
             Bootstrap::Join(contacts) => {
@@ -94,8 +96,8 @@ impl Discovery {
         check_founder(context, &founding.members)
     }
 
-    /// Returns the members with which the group continued, if that forbids this host to create the group again.
-    pub(super) fn successor_members(&self, context: &Context) -> Option<&Members> {
+    /// Returns the group's members when this host deleted its copy, if they forbid this host to recreate the group.
+    pub(super) fn members_at_deletion(&self, context: &Context) -> Option<&Members> {
         let has_left =
             |members: &Members| members.address(context.node()) != Some(&context.config.address);
         self.tombstone_members
@@ -116,14 +118,14 @@ impl Discovery {
         }
         match (message, founding) {
             (HostMsg::Discover { .. }, _) => {
-                let config = founding.filter(|_| self.successor_members(context).is_none());
+                let config = founding.filter(|_| self.members_at_deletion(context).is_none());
                 context.outbox.reply(sender, group, &HostMsg::Uninitialized(config.cloned()));
             }
             (HostMsg::Group { .. }, _) if self.possible_members.insert(sender.address.into()) => {
                 self.next_query_at = context.now;
             }
             (HostMsg::Uninitialized(Some(theirs)), Some(ours)) if theirs == *ours => {
-                self.empty_founders.insert(sender.node);
+                self.uninitialized_founders.insert(sender.node);
             }
             (HostMsg::Uninitialized(Some(InitialConfig { members, lanes })), Some(_)) => {
                 let error = ConfigError::FoundersDiffer { node: sender.node, members, lanes };
@@ -161,8 +163,8 @@ impl Discovery {
         let own = context.node();
         if let Some(description) = self.group_info.take() {
             let record = description.founding.clone();
-            // If the group may have held elections, a founding voter may have lost votes and must not trust the initial
-            // members.
+            // If the group may have held elections, an initial voter with empty storage may have lost its votes, and
+            // must not assume that the initial membership is current.
             let has_voted =
                 description.may_have_voted && record.config.members.voters.contains_key(&own);
             let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
@@ -173,7 +175,7 @@ impl Discovery {
         {
             tracing::info!(node = %own, %group, members = %founding.members, "founding the group");
             let record =
-                FoundingRecord { identity: context.random.u64(..), config: founding.clone() };
+                FoundingRecord { unique_id: context.random.u64(..), config: founding.clone() };
             return Some(InitialState::new(group, record, Doubt::Blank, None));
         }
         if context.now >= self.next_query_at {
@@ -197,12 +199,13 @@ impl Discovery {
         None
     }
 
-    /// Returns the founders, and the founding voters that have not responded. Both are empty for a joiner.
+    /// Returns the initial members, and their voters that have not responded. Both are empty when joining a group.
     pub(super) fn founders(&self, own: NodeId) -> (Members, Vec<NodeId>) {
         let Bootstrap::Create(InitialConfig { members, .. }) = &self.bootstrap else {
             return (Members::default(), Vec::new());
         };
-        let is_missing = |node: &NodeId| *node != own && !self.empty_founders.contains(node);
+        let is_missing =
+            |node: &NodeId| *node != own && !self.uninitialized_founders.contains(node);
         (members.clone(), members.voters.keys().copied().filter(is_missing).collect())
     }
 
@@ -213,9 +216,9 @@ impl Discovery {
     fn may_create_group(&self, context: &Context, members: &Members) -> bool {
         let mut voters = members.voters.keys();
         voters.next() == Some(&context.node())
-            && voters.all(|voter| self.empty_founders.contains(voter))
+            && voters.all(|voter| self.uninitialized_founders.contains(voter))
             && self.possible_members.is_empty()
-            && self.successor_members(context).is_none()
+            && self.members_at_deletion(context).is_none()
             && context.now >= self.may_create_at
     }
 }
@@ -242,7 +245,7 @@ impl InitialState {
     fn new(
         group: GroupId,
         founding: FoundingRecord,
-        doubt: Doubt,
+        possible_loss: Doubt,
         group_info: Option<GroupInfo>,
     ) -> Self {
         let (roster, cut) = (founding.first_roster(), Cut::first(founding.log_ids(group)));
@@ -252,15 +255,15 @@ impl InitialState {
                 roster,
                 commands: 0,
                 cut,
-                contents: BodyKind::PLAIN,
+                body_kind: SnapshotBodyKind::PLAIN,
             },
-            doubt,
+            possible_loss,
             group_info,
         }
     }
 
     pub(super) fn empty_logs(&self) -> Vec<StoredLog> {
-        let log = StoredLog { doubt: Some(self.doubt), ..StoredLog::default() };
+        let log = StoredLog { doubt: Some(self.possible_loss), ..StoredLog::default() };
         vec![log; self.header.cut.lanes.len()]
     }
 }

@@ -10,7 +10,7 @@ use sunstar_raft::Input;
 use super::lane::{Lane, snapshot_meta};
 use super::pending_work::Backlog;
 use super::replica::Replica;
-use super::state::snapshots::{WriteState, log_bytes_per_group};
+use super::state::snapshots::{SnapshotWriteState, log_bytes_per_group};
 use crate::api::error::Reason;
 use crate::parts::Record;
 use crate::protocol::calls::Callback;
@@ -18,7 +18,7 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::machine::RecordSink;
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader, StoredSnapshot};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader, StoredSnapshot};
 
 impl Replica {
     pub(super) fn request_snapshot(&mut self, done: Callback<()>) {
@@ -28,22 +28,24 @@ impl Replica {
     pub(super) fn advance_snapshots(&mut self, context: &mut Context, work: &mut Backlog) {
         self.advance_transfers(context, work);
         let snapshots = &mut self.snapshots;
-        let stored = snapshots.stored.header.cut.index;
+        let stored = snapshots.stored_snapshot.header.cut.index;
         for (_, done) in snapshots.waiters.extract_if(.., |(index, _)| *index <= stored) {
             done(Ok(()));
         }
         let is_due = snapshots.is_due(context) && context.now >= snapshots.retry_at;
-        if matches!(snapshots.writing, WriteState::Idle)
+        if matches!(snapshots.write_state, SnapshotWriteState::Idle)
             && (is_due || !snapshots.waiters.is_empty())
-            && !self.applying.is_mid_entry()
+            && !self.apply_state.is_mid_entry()
         {
             snapshots.idle_sync_at = NEVER;
-            snapshots.writing = WriteState::Saving(snapshots.log_bytes);
-            let contents =
-                self.machine.stored().map_or(BodyKind::PLAIN, |_| BodyKind::StoredByMachine);
+            snapshots.write_state = SnapshotWriteState::Saving(snapshots.log_bytes);
+            let body_kind = self
+                .machine
+                .stored()
+                .map_or(SnapshotBodyKind::PLAIN, |_| SnapshotBodyKind::StoredByMachine);
             let (header, records) =
-                (SnapshotHeader { contents, ..self.snapshot_header() }, self.machine.checkpoint());
-            work.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
+                (SnapshotHeader { body_kind, ..self.snapshot_header() }, self.machine.checkpoint());
+            work.begin_job(context, |wanted| Job::SaveSnapshot(Box::new(header), records, wanted));
         }
     }
 
@@ -52,17 +54,17 @@ impl Replica {
         let (founding, roster, commands) =
             (self.charter.clone(), self.roster.clone(), self.applied_count);
         let extra_commands = self.machine.stored().map_or(0, |stored| stored - commands);
-        let contents = BodyKind::Records { extra_commands };
-        SnapshotHeader { founding, roster, commands, cut: self.merge.cut(), contents }
+        let body_kind = SnapshotBodyKind::Records { extra_commands };
+        SnapshotHeader { founding, roster, commands, cut: self.merge.cut(), body_kind }
     }
 
     pub(super) fn can_snapshot(&self) -> bool {
-        !self.applying.is_mid_entry() && !self.is_loading()
+        !self.apply_state.is_mid_entry() && !self.is_loading_snapshot()
     }
 
     /// Whether an on-disk machine is being replaced by a snapshot. Commands wait, since the new state could lack them.
-    pub(super) fn is_loading(&self) -> bool {
-        matches!(&self.snapshots.writing, WriteState::Fetching(it) if it.is_complete)
+    pub(super) fn is_loading_snapshot(&self) -> bool {
+        matches!(&self.snapshots.write_state, SnapshotWriteState::Fetching(it) if it.is_complete)
             && self.machine.stored().is_some()
     }
 
@@ -98,10 +100,10 @@ impl Replica {
                 unreachable!("a replica asks for neither")
             }
         };
-        let writing = std::mem::replace(&mut self.snapshots.writing, WriteState::Idle);
+        let writing = std::mem::replace(&mut self.snapshots.write_state, SnapshotWriteState::Idle);
         match written {
             Ok((snapshot, machine)) => {
-                if let WriteState::Saving(covered) = writing {
+                if let SnapshotWriteState::Saving(covered) = writing {
                     self.snapshots.log_bytes -= covered;
                     self.snapshots.counts.taken += 1;
                 }
@@ -111,7 +113,7 @@ impl Replica {
             // A failed snapshot loses no data because the logs are intact, so a full disk need not stop the server.
             Err(reason @ Reason::Storage(_)) => {
                 tracing::error!(node = %context.node(), group = %self.id, "no snapshot: {reason}");
-                self.snapshots.retry_at = context.after_timeouts(10);
+                self.snapshots.retry_at = context.after_election_timeouts(10);
                 self.snapshots.counts.failed += 1;
                 self.snapshots.fail_waiters(&reason);
             }
@@ -136,7 +138,7 @@ impl Replica {
             tracing::info!(node = %context.node(), group = %self.id, bytes = snapshot.bytes, "installed a snapshot");
             machine.install();
             self.snapshots.counts.installed += 1;
-            self.applying.abandon_entry(&Reason::SnapshotInstalled);
+            self.apply_state.abandon_entry(&Reason::SnapshotInstalled);
             (self.applied_count, self.roster) = (header.commands, header.roster.clone());
             self.snapshots.log_bytes = 0;
             for lane in &mut self.lanes {
@@ -146,7 +148,7 @@ impl Replica {
             self.roster_changed(context);
             work.commands.snapshot_installed();
         }
-        let previous = std::mem::replace(&mut self.snapshots.stored, snapshot).header.cut;
+        let previous = std::mem::replace(&mut self.snapshots.stored_snapshot, snapshot).header.cut;
         self.snapshots.is_unreadable = false;
         for at in 0..self.lanes.len() {
             if !self.skip_to_snapshot(context, at) {
@@ -159,8 +161,10 @@ impl Replica {
     /// output must be empty.
     pub(super) fn skip_to_snapshot(&mut self, context: &mut Context, at: usize) -> bool {
         let lane = &mut self.lanes[at];
-        let snapshot =
-            snapshot_meta(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
+        let snapshot = snapshot_meta(
+            &self.charter,
+            &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log],
+        );
         let (index, term) = (snapshot.index, snapshot.term);
         if !lane.raft.wants_snapshot(index) {
             return false;
@@ -184,9 +188,12 @@ impl Replica {
 
     fn compact(&mut self, context: &mut Context, work: &mut Backlog, at: usize, previous: &Cut) {
         let lane = &self.lanes[at];
-        let snapshot =
-            snapshot_meta(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
-        // A lane that is still behind the snapshot is a deposed leader. It is offered a snapshot after it steps down.
+        let snapshot = snapshot_meta(
+            &self.charter,
+            &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log],
+        );
+        // A lane is still behind the snapshot only if this server is its deposed leader. It is offered a snapshot after
+        // it steps down.
         if snapshot.index > lane.raft.applied_index() {
             return;
         }
@@ -197,7 +204,8 @@ impl Replica {
         let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
         let fetching = self.retention_index(context, lane);
         let is_on_disk = self.machine.stored().is_some();
-        // Keep the snapshot's last entry for an on-disk machine, because the next transfer may need to spill from there.
+        // With an on-disk state machine, keep the snapshot's last entry in memory, because the next snapshot transfer
+        // may need to move the log to disk from that entry on.
         let last_freed = Index(snapshot.index.0.saturating_sub(is_on_disk.into()));
         let trailing = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4)
             .min(last_freed);

@@ -16,7 +16,7 @@ use crate::protocol::jobs::Job;
 const SPILL_BYTES_MIN: u64 = 8 << 20;
 
 impl Replica {
-    /// Begins to spill a lane's entries up to `last`, if they are enough for a file.
+    /// Starts moving a lane's entries up to `last` from memory to disk, if they are large enough for a file.
     pub(super) fn spill(
         &mut self,
         context: &mut Context,
@@ -29,9 +29,13 @@ impl Replica {
         let entries = || lane.raft.entries_between(first.previous(), last).into_iter().flatten();
         let bytes = entries().map(|entry| entry.cost() as u64).sum();
         let is_enough = bytes >= SPILL_BYTES_MIN;
-        if is_enough && lane.spills.writing.is_none() && !context.journal.is_full() {
+        if is_enough
+            && lane.spilled_entries.range_in_flight.is_none()
+            && !context.journal.is_disk_full()
+        {
             work.begin_job(context, |_| Job::Spill(at, entries().cloned().collect()));
-            lane.spills.writing = Some(SpilledRange { indexes: first..=last, bytes });
+            lane.spilled_entries.range_in_flight =
+                Some(SpilledRange { indexes: first..=last, bytes });
         }
     }
 
@@ -42,10 +46,10 @@ impl Replica {
         spill: Option<Box<dyn Spill>>,
     ) {
         let lane = &mut self.lanes[at];
-        if let Some((run, spill)) = lane.spills.writing.take().zip(spill) {
+        if let Some((run, spill)) = lane.spilled_entries.range_in_flight.take().zip(spill) {
             let keep_from = run.indexes.end().next();
-            lane.spills.stored.push_back((run, spill.into()));
-            let stored_from = lane.spills.first_index();
+            lane.spilled_entries.stored_ranges.push_back((run, spill.into()));
+            let stored_from = lane.spilled_entries.first_index();
             lane.step(context, Input::Evicted { keep_from, stored_from });
         }
     }
@@ -53,15 +57,16 @@ impl Replica {
     /// Drops the spilled entries that no lagging member needs, or all of them if the disk is full.
     pub(super) fn drop_spills(&mut self, context: &Context) {
         for at in 0..self.lanes.len() {
-            while let Some((run, _)) = self.lanes[at].spills.stored.front()
-                && (context.journal.is_full()
+            while let Some((run, _)) = self.lanes[at].spilled_entries.stored_ranges.front()
+                && (context.journal.is_disk_full()
                     || self
                         .retention_index(context, &self.lanes[at])
                         .is_none_or(|kept| *run.indexes.end() <= kept))
             {
                 let lane = &mut self.lanes[at];
-                lane.spills.stored.pop_front();
-                let (keep_from, stored_from) = (lane.raft.first_index(), lane.spills.first_index());
+                lane.spilled_entries.stored_ranges.pop_front();
+                let (keep_from, stored_from) =
+                    (lane.raft.first_index(), lane.spilled_entries.first_index());
                 lane.step(context, Input::Evicted { keep_from, stored_from });
             }
         }
@@ -70,7 +75,7 @@ impl Replica {
     /// Starts reading the spilled entries that a lane needs to send.
     pub(super) fn read_spilled(&mut self, context: &mut Context, work: &mut Backlog, at: usize) {
         for request in std::mem::take(&mut self.lanes[at].output.entries_wanted) {
-            let spills = &self.lanes[at].spills.stored;
+            let spills = &self.lanes[at].spilled_entries.stored_ranges;
             match spills.iter().find(|(run, _)| run.indexes.contains(&request.from)) {
                 Some((_, spill)) => {
                     work.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));

@@ -12,7 +12,7 @@ use crate::protocol::context::Context;
 
 impl Replica {
     pub(super) fn status(&self, context: &Context) -> Status {
-        let members = self.newest_roster().members.clone();
+        let members = self.newest_membership().members.clone();
         let configurations = self.lanes.iter().map(|lane| lane.raft.configuration());
         let voters: BTreeSet<NodeId> =
             configurations.flat_map(|it| it.voters.iter().chain(&it.outgoing)).copied().collect();
@@ -27,7 +27,7 @@ impl Replica {
             members,
             lanes: self.lanes.iter().map(Lane::status).collect(),
             applied: self.applied_count,
-            snapshot: self.snapshots.stored.header.commands,
+            snapshot: self.snapshots.stored_snapshot.header.commands,
         }
     }
 

@@ -34,7 +34,7 @@ impl Subscriber {
         }
         let Some(replica) = replica else { return Some(()) };
         let (members, is_changing) =
-            (&replica.newest_roster().members, !replica.members_converged());
+            (&replica.newest_membership().members, !replica.members_converged());
         if self.members.as_ref().is_none_or(|last| (&last.0, last.1) != (members, is_changing)) {
             self.events.try_send(Event::Members { members: members.clone(), is_changing }).ok()?;
             self.members = Some((members.clone(), is_changing));

@@ -12,7 +12,7 @@ use super::replica::Replica;
 use crate::protocol::context::Context;
 
 impl Replica {
-    /// Brings the group's clock up to date, and reads it.
+    /// Updates the clock that timestamps the group's log entries, and returns its time.
     pub(super) fn log_time(&mut self, context: &Context) -> WallTime {
         let last =
             self.lanes.iter().map(|lane| lane.raft.last_timestamp()).max().unwrap_or_default();

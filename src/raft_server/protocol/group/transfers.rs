@@ -15,7 +15,7 @@ use sunstar_raft::Input;
 use super::lane::Lane;
 use super::pending_work::Backlog;
 use super::replica::Replica;
-use super::state::snapshots::WriteState;
+use super::state::snapshots::SnapshotWriteState;
 use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, IncomingSnapshot, OutgoingSnapshot};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
@@ -23,11 +23,11 @@ use crate::protocol::context::Context;
 use crate::protocol::frame::GroupMsg;
 use crate::protocol::jobs::{Job, Pipe};
 use crate::protocol::link::DedupKey;
-use crate::protocol::snapshot::{BodyKind, SnapshotHeader};
+use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
-        let (lane, cut) = (&self.lanes[at], &self.snapshots.stored.header.cut);
+        let (lane, cut) = (&self.lanes[at], &self.snapshots.stored_snapshot.header.cut);
         let lane_index = cut.lanes[&lane.log].index;
         let offer =
             GroupMsg::SnapshotOffer { lane: lane.number, lane_index, merged_index: cut.index };
@@ -52,22 +52,22 @@ impl Replica {
         if !self.lanes[at].raft.wants_snapshot(lane_index) {
             return self.lanes[at].step(context, Input::SnapshotRefused { from });
         }
-        if matches!(self.snapshots.writing, WriteState::Idle)
+        if matches!(self.snapshots.write_state, SnapshotWriteState::Idle)
             && merged_index > self.merge.index()
             && context.now >= self.snapshots.retry_at
             && context.transfers.may_receive()
         {
             let transfer_id = context.random.u64(..);
-            self.snapshots.writing = WriteState::Fetching(IncomingSnapshot {
+            self.snapshots.write_state = SnapshotWriteState::Fetching(IncomingSnapshot {
                 from,
                 transfer_id,
-                sequence: 0,
+                next_chunk: 0,
                 is_complete: false,
                 merged_index,
-                pipe: None,
+                chunk_pipe: None,
                 silent_since: None,
                 retry_at: context.now,
-                report_at: context.now,
+                next_report_at: context.now,
             });
         }
     }
@@ -79,19 +79,21 @@ impl Replica {
         number: (u64, u64),
         bytes: &[u8],
     ) -> Result<(), Reason> {
-        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
-        let is_next =
-            number == (fetching.transfer_id, fetching.sequence) && fetching.silent_since.is_some();
+        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
+            return Ok(());
+        };
+        let is_next = number == (fetching.transfer_id, fetching.next_chunk)
+            && fetching.silent_since.is_some();
         if !is_next || bytes.len() > CHUNK_BYTES_MAX {
             return Ok(());
         }
-        (fetching.sequence, fetching.silent_since) = (fetching.sequence + 1, None);
+        (fetching.next_chunk, fetching.silent_since) = (fetching.next_chunk + 1, None);
         fetching.is_complete = bytes.is_empty();
-        if let Some(pipe) = &fetching.pipe {
+        if let Some(pipe) = &fetching.chunk_pipe {
             if fetching.merged_index <= self.merge.index() && self.machine.stored().is_some() {
                 // The applied log has reached the snapshot's index, so loading the snapshot would roll an on-disk
                 // machine back.
-                self.snapshots.writing = WriteState::Abandoned;
+                self.snapshots.write_state = SnapshotWriteState::FetchCancelled;
             } else {
                 pipe.push(bytes.to_vec());
             }
@@ -103,20 +105,20 @@ impl Replica {
             && header.cut.index > self.merge.index();
         // Only an on-disk machine can load a state that is newer than its snapshot header, because it skips applied
         // commands.
-        let is_usable = matches!(header.contents, BodyKind::Records { extra_commands } if extra_commands == 0 || self.machine.stored().is_some());
+        let is_usable = matches!(header.body_kind, SnapshotBodyKind::Records { extra_commands } if extra_commands == 0 || self.machine.stored().is_some());
         if !is_newer || !is_usable || !context.transfers.may_receive() {
-            self.snapshots.writing = WriteState::Idle;
+            self.snapshots.write_state = SnapshotWriteState::Idle;
             return Ok(());
         }
         let (ours, theirs) = Pipe::pair();
-        (fetching.pipe, fetching.merged_index) = (Some(ours), header.cut.index);
+        (fetching.chunk_pipe, fetching.merged_index) = (Some(ours), header.cut.index);
         context.transfers.receiving.push(self.id);
         let machine = (self.machine.clone(), context.new_snapshot_id());
         work.begin_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
         Ok(())
     }
 
-    pub(super) fn serve_fetch(
+    pub(super) fn serve_chunk_request(
         &mut self,
         context: &mut Context,
         from: NodeId,
@@ -126,14 +128,14 @@ impl Replica {
         self.record_fetch_progress(context, from, transfer, sequence);
         let sendings = &mut self.snapshots.outgoing;
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer_id != transfer) {
-            let (pipe, theirs) = Pipe::pair();
-            let merge_position = self.snapshots.stored.header.cut.clone();
+            let (chunk_pipe, theirs) = Pipe::pair();
+            let lane_positions = self.snapshots.stored_snapshot.header.cut.clone();
             let (chunks_sent, last_chunk, expires_at) =
-                (0, Vec::new(), context.after_timeouts(IDLE_ELECTION_TIMEOUTS_MAX));
+                (0, Vec::new(), context.after_election_timeouts(IDLE_ELECTION_TIMEOUTS_MAX));
             let outgoing = OutgoingSnapshot {
                 transfer_id: transfer,
-                merge_position,
-                pipe,
+                lane_positions,
+                chunk_pipe,
                 job_pipe: Some(theirs),
                 chunks_sent,
                 last_chunk,
@@ -148,7 +150,7 @@ impl Replica {
         // Only a leader reports the chunk as still being read: if an ex-leader's disk hangs, the follower must try the
         // new one.
         let is_reading = sending.is_next_requested
-            && !sending.pipe.is_closed()
+            && !sending.chunk_pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_requested |= sequence == sending.chunks_sent;
         let chunk_key = DedupKey::Chunk { transfer_id: transfer, sequence };
@@ -161,7 +163,7 @@ impl Replica {
 
     /// Resets the fetch timeout, because the sender reports that the next chunk is still pending.
     pub(super) fn record_chunk_pending(&mut self, context: &Context, transfer: u64) {
-        if let WriteState::Fetching(fetching) = &mut self.snapshots.writing
+        if let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state
             && fetching.transfer_id == transfer
         {
             fetching.silent_since = fetching.silent_since.and(Some(context.now));
@@ -170,21 +172,27 @@ impl Replica {
 
     /// Periodically reports fetch progress to the snapshot's sender and to all lanes' leaders.
     fn send_fetch_progress(&mut self, context: &mut Context) {
-        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
-        if context.now >= fetching.report_at {
-            fetching.report_at = context.after_timeouts(1);
-            let IncomingSnapshot { from, transfer_id, sequence, .. } = *fetching;
+        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
+            return;
+        };
+        if context.now >= fetching.next_report_at {
+            fetching.next_report_at = context.after_election_timeouts(1);
+            let IncomingSnapshot { from, transfer_id, next_chunk, .. } = *fetching;
             let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
             let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                self.send(context, node, GroupMsg::FetchProgress { transfer_id, chunks: sequence });
+                self.send(
+                    context,
+                    node,
+                    GroupMsg::FetchProgress { transfer_id, chunks: next_chunk },
+                );
             }
         }
     }
 
     pub(super) fn advance_transfers(&mut self, context: &mut Context, work: &mut Backlog) {
         self.snapshots.outgoing.retain(|_, sending| sending.expires_at > context.now);
-        self.expire_laggards(context);
+        self.expire_lagging_members(context);
         self.drop_spills(context);
         self.send_fetch_progress(context);
         self.start_send_jobs(context, work);
@@ -192,7 +200,7 @@ impl Replica {
         for (&node, sending) in
             self.snapshots.outgoing.iter_mut().filter(|it| it.1.is_next_requested)
         {
-            if let Some(chunk) = sending.pipe.pop() {
+            if let Some(chunk) = sending.chunk_pipe.pop() {
                 (sending.chunks_sent, sending.last_chunk, sending.is_next_requested) =
                     (sending.chunks_sent + 1, chunk, false);
                 served.push(node);
@@ -201,7 +209,7 @@ impl Replica {
         for node in served {
             self.send_last_chunk(context, node);
         }
-        self.fetch_next(context);
+        self.fetch_next_chunk(context);
     }
 
     /// Starts jobs for requested transfers. An in-memory machine sends its stored snapshot; an on-disk one takes a new one.
@@ -213,12 +221,12 @@ impl Replica {
                 .snapshots
                 .outgoing
                 .values_mut()
-                .find_map(|it| Some((it.job_pipe.take()?, &mut it.merge_position)))
+                .find_map(|it| Some((it.job_pipe.take()?, &mut it.lane_positions)))
         {
             *cut = if is_on_disk {
                 self.merge.cut()
             } else {
-                self.snapshots.stored.header.cut.clone()
+                self.snapshots.stored_snapshot.header.cut.clone()
             };
             let taken = is_on_disk.then(|| {
                 (Box::new(self.snapshot_header()), self.machine.snapshot(context.new_snapshot_id()))
@@ -237,12 +245,14 @@ impl Replica {
         self.send(context, to, chunk);
     }
 
-    fn fetch_next(&mut self, context: &mut Context) {
-        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
+    fn fetch_next_chunk(&mut self, context: &mut Context) {
+        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
+            return;
+        };
         let (from, transfer_id, sequence) =
-            (fetching.from, fetching.transfer_id, fetching.sequence);
-        let is_busy =
-            fetching.is_complete || fetching.pipe.as_ref().is_some_and(|it| !it.has_capacity());
+            (fetching.from, fetching.transfer_id, fetching.next_chunk);
+        let is_busy = fetching.is_complete
+            || fetching.chunk_pipe.as_ref().is_some_and(|it| !it.has_capacity());
         let is_repeat = fetching.silent_since.is_some();
         if is_busy || is_repeat && context.now < fetching.retry_at {
             return;
@@ -252,9 +262,10 @@ impl Replica {
         let silence_max = IDLE_ELECTION_TIMEOUTS_MAX * context.election_timeout.0;
         let left = Micros(silence_max.saturating_sub(silence.0));
         fetching.retry_at = context.now + silence.max(context.election_timeout).min(left);
-        let has_job = fetching.pipe.is_some();
+        let has_job = fetching.chunk_pipe.is_some();
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {
-            self.snapshots.writing = if has_job { WriteState::Abandoned } else { WriteState::Idle };
+            self.snapshots.write_state =
+                if has_job { SnapshotWriteState::FetchCancelled } else { SnapshotWriteState::Idle };
         } else {
             self.send(context, from, GroupMsg::FetchChunk { transfer_id, sequence });
         }

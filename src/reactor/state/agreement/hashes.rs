@@ -35,15 +35,15 @@ use sunstar_raft::Configuration;
 
 use crate::planted::{PlantedBug, is_planted};
 
-/// How often a leader repeats a hash request that some member has not answered, before it asks about a newer entry.
-const ROUNDS_MAX: u32 = 10;
+/// How often a leader sends a hash request that some member has not answered, before it asks about a newer entry.
+const REQUEST_SENDS_MAX: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct StateHashes {
     /// The hash request that this replica, as leader, sent last.
     request: Option<HashRequest>,
     /// The unapplied index at which the state hash must be recorded. A later request replaces an earlier one.
-    wanted_index: Option<Index>,
+    next_hash_index: Option<Index>,
     /// The last recorded state hash, with the index of the entry after which it was taken.
     last_recorded: Option<(Index, u64)>,
     /// Members that this replica, leading, knows to hold another state than the majority.
@@ -62,7 +62,7 @@ struct HashRequest {
     /// The entry after which the members note their hashes.
     index: Index,
     /// The number of times that the leader has sent this request.
-    rounds: u32,
+    send_count: u32,
     /// The hashes that have arrived, by member, the leader's included.
     hashes: VecMap<NodeId, u64>,
     /// The members that have no valid hash because they are quarantined.
@@ -103,23 +103,23 @@ impl StateHashes {
     ) -> Option<(Index, Vec<NodeId>)> {
         let is_open = |request: &HashRequest| {
             request.term == term
-                && request.rounds < ROUNDS_MAX
+                && request.send_count < REQUEST_SENDS_MAX
                 && members.iter().any(|&member| !request.has_answered(member))
         };
         if !self.request.as_ref().is_some_and(is_open) {
-            if !self.has_uncompared(term, last) {
+            if !self.has_unchecked_entries(term, last) {
                 return None;
             }
             self.request = Some(HashRequest { term, index: last, ..HashRequest::default() });
         }
         let request = self.request.as_mut().expect("there before, or made above");
-        request.rounds += 1;
+        request.send_count += 1;
         let pending = members.iter().copied().filter(|&member| !request.has_answered(member));
         Some((request.index, pending.collect()))
     }
 
     /// Whether the leader of `term` has entries whose resulting state it has not compared yet.
-    pub(crate) fn has_uncompared(&self, term: Term, last: Index) -> bool {
+    pub(crate) fn has_unchecked_entries(&self, term: Term, last: Index) -> bool {
         self.request.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
     }
 
@@ -134,30 +134,30 @@ impl StateHashes {
         if applied.0 == index {
             self.last_recorded = Some(applied);
         }
-        if let Some(hash) = self.recorded_at(index) {
+        if let Some(hash) = self.hash_at(index) {
             return Some(hash);
         }
-        self.wanted_index = (applied.0 < index).then_some(index);
+        self.next_hash_index = (applied.0 < index).then_some(index);
         None
     }
 
     #[inline]
-    pub(crate) fn is_wanted(&self, index: Index) -> bool {
-        self.wanted_index == Some(index)
+    pub(crate) fn needs_hash_at(&self, index: Index) -> bool {
+        self.next_hash_index == Some(index)
     }
 
-    pub(crate) fn record(&mut self, index: Index, hash: u64) {
-        self.wanted_index = None;
+    pub(crate) fn record_own_hash(&mut self, index: Index, hash: u64) {
+        self.next_hash_index = None;
         self.last_recorded = Some((index, hash));
     }
 
     /// Forgets all hashes and hash requests, because the replica's state was replaced.
     pub(crate) fn reset(&mut self) {
-        (self.wanted_index, self.last_recorded, self.request) = (None, None, None);
+        (self.next_hash_index, self.last_recorded, self.request) = (None, None, None);
     }
 
     /// Returns the last recorded hash, if it was taken after the entry `index`.
-    pub(crate) fn recorded_at(&self, index: Index) -> Option<u64> {
+    pub(crate) fn hash_at(&self, index: Index) -> Option<u64> {
         self.last_recorded.filter(|recorded| recorded.0 == index).map(|(_, hash)| hash)
     }
 

@@ -14,8 +14,8 @@ use super::snapshots::PendingInstall;
 #[derive(Default)]
 pub(crate) struct DivergenceState {
     /// The index at which a state hash was recorded, until it is reported to the leader.
-    pub unreported_index: Option<Index>,
-    /// Whether the replica is in the core's list `HashCheckSchedule::pending`.
+    pub unreported_hash_index: Option<Index>,
+    /// Whether the replica is in the core's list `HashCheckSchedule::pending_replicas`.
     pub is_scheduled: bool,
     /// Set while the replica's state is known to have diverged, or lacks entries that it needs to continue.
     pub quarantine: Option<Box<Quarantine>>,

@@ -17,7 +17,7 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 /// The number of attempts that repairing a diverged replica may normally take. Further ones are logged as errors.
 const NORMAL_ATTEMPTS_MAX: u32 = 3;
 
-/// One replica's attempts to take over its leader's state.
+/// The backoff between a diverged replica's attempts to repair itself from the leader's snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RepairBackoff {
     /// The number of repair snapshots requested in this quarantine and in those shortly before it.
@@ -28,7 +28,7 @@ pub(crate) struct RepairBackoff {
 
 impl RepairBackoff {
     /// Records the start of a quarantine. Resets the backoff only if the last repair attempt was long ago.
-    pub(crate) fn begin(&mut self, now: Time, timeout: Micros) {
+    pub(crate) fn record_quarantine(&mut self, now: Time, timeout: Micros) {
         if now.since(self.next_attempt_at) >= backoff(BACKOFF_DOUBLINGS_MAX, timeout) {
             *self = Self::default();
         }
@@ -39,7 +39,7 @@ impl RepairBackoff {
         self.next_attempt_at = now + backoff(self.attempts, timeout);
     }
 
-    /// Returns whether to ask for the state now, and counts the attempt if so.
+    /// Returns whether to request a repair snapshot from the leader now, and counts the attempt if so.
     pub(crate) fn try_attempt(&mut self, now: Time, timeout: Micros) -> bool {
         if now < self.next_attempt_at {
             return false;
@@ -54,7 +54,7 @@ impl RepairBackoff {
         self.attempts
     }
 
-    /// Whether healing has taken more attempts than it normally does.
+    /// Whether repairing the diverged replica has taken more attempts than it normally does.
     pub(crate) fn needs_attention(&self) -> bool {
         self.attempts > NORMAL_ATTEMPTS_MAX
     }
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn pauses_double_up_to_a_bound() {
         let mut backoff = RepairBackoff::default();
-        backoff.begin(Time(1_000), TIMEOUT);
+        backoff.record_quarantine(Time(1_000), TIMEOUT);
         let times = attempt_times(&mut backoff, 1_000..4_800);
         let pauses: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
         assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 640, 640, 640]);
@@ -90,11 +90,11 @@ mod tests {
     fn the_backoff_resets_only_after_a_quiet_period() {
         let mut backoff = RepairBackoff::default();
         assert_eq!(attempt_times(&mut backoff, 1_000..1_040), [1_000, 1_010, 1_030]);
-        backoff.begin(Time(1_100), TIMEOUT);
+        backoff.record_quarantine(Time(1_100), TIMEOUT);
         assert_eq!(attempt_times(&mut backoff, 1_100..1_181), [1_100, 1_180]);
         backoff.postpone(Time(1_900), TIMEOUT);
         assert!(!backoff.try_attempt(Time(2_059), TIMEOUT), "what was under way ended just now");
-        backoff.begin(Time(5_000), TIMEOUT);
+        backoff.record_quarantine(Time(5_000), TIMEOUT);
         assert_eq!(backoff.attempts(), 0);
     }
 }

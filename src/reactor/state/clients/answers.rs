@@ -11,7 +11,7 @@ use sunstar_wire::map::SlotRun;
 
 use super::blocked_clients::BlockedClients;
 use super::hot_spots::HotSpots;
-use super::locality::Locality;
+use super::locality::SlotLocalityStats;
 use super::replies::Replies;
 use crate::messages::requests::Waiter;
 use crate::state::movement::state::GroupSlots;
@@ -23,7 +23,7 @@ pub(crate) struct CommandCounters {
     pub commands: u64,
     pub reads: u64,
     pub deduplicated: u64,
-    /// Keys that expired in groups led here at the time.
+    /// The number of keys that expired while this core led their group.
     pub expired: u64,
     /// Keys that were evicted in groups led here at the time.
     pub evicted: u64,
@@ -38,7 +38,7 @@ pub(crate) struct CommandExecutor {
     pub limits: Limits,
     pub skips: SkippedCommands,
     pub counters: CommandCounters,
-    pub locality: Locality,
+    pub locality: SlotLocalityStats,
     pub write_hotspots: HotSpots,
     pub read_hotspots: HotSpots,
     pub blocked_clients: BlockedClients,
@@ -88,7 +88,7 @@ impl CommandExecutor {
         replies.send_refusal(waiting.origin, &head, detail, &mut self.builder);
     }
 
-    /// Refuses a frame, and names the groups to ask for those of its slots that are `elsewhere`.
+    /// Rejects a request frame, with redirects for the slots in `elsewhere`, which other groups serve.
     pub(crate) fn reject_with_redirects(
         &mut self,
         waiting: Waiter,

@@ -19,7 +19,7 @@
 use sunstar_base::{ConnectionId, Micros, Time, WallTime};
 use sunstar_wire::client::is_local;
 
-use crate::messages::requests::Origin;
+use crate::messages::requests::ClientOrigin;
 
 /// The batching period as a multiple of the core's CPU scheduling delay. A command incurs about this many such delays
 /// anyway, so the period is no longer than its existing latency.
@@ -45,7 +45,7 @@ pub(crate) struct BatchTimer {
     last_period: Option<BatchPeriod>,
     /// A measure of how often recent batching periods had requests from several senders.
     batching_score: u8,
-    /// The batching tick until which requests are currently delayed.
+    /// The time until which requests are currently held back, so that they are processed as one batch.
     release_at: Option<Time>,
     /// The positions of the replicas whose read rounds are delayed until `release_at`. May contain duplicates.
     delayed_readers: Vec<usize>,
@@ -55,8 +55,8 @@ pub(crate) struct BatchTimer {
 #[derive(Debug)]
 struct BatchPeriod {
     end: Time,
-    /// The sender and arrival time of the period's first request.
-    first_request: (Origin, Time),
+    /// The sender and arrival time of the first request in this batching period.
+    first_request: (ClientOrigin, Time),
     /// Whether another sender's request arrived later in the period, so that batching would save a round.
     has_several_senders: bool,
     bytes: usize,
@@ -71,8 +71,8 @@ impl BatchTimer {
 
     /// Records a request of `length` bytes, and decides whether to delay it. `wall` is the wall clock at `now`.
     #[inline]
-    pub(crate) fn add(&mut self, now: Time, wall: WallTime, origin: Origin, length: usize) {
-        // A request that arrives when the tick is already due joins the batch that waited for that tick.
+    pub(crate) fn add(&mut self, now: Time, wall: WallTime, origin: ClientOrigin, length: usize) {
+        // A request that arrives after the batching deadline is released together with the batch that was held back.
         let Some(period) = self.period.filter(|_| self.release_at.is_none_or(|due| now < due))
         else {
             return;
@@ -105,25 +105,25 @@ impl BatchTimer {
         self.release_at.is_some()
     }
 
-    /// Returns the tick until which requests are delayed, if they are.
+    /// Returns the time until which requests are held back for batching; `None` if none are held.
     pub(crate) const fn release_at(&self) -> Option<Time> {
         self.release_at
     }
 
     /// Registers the replica at `i` to start a read round when the batching delay ends.
-    pub(crate) fn add_reader(&mut self, i: usize) {
+    pub(crate) fn delay_reads_of(&mut self, i: usize) {
         self.delayed_readers.push(i);
     }
 
-    pub(crate) fn pop_reader(&mut self) -> Option<usize> {
+    pub(crate) fn pop_delayed_replica(&mut self) -> Option<usize> {
         self.delayed_readers.pop()
     }
 }
 
 /// Maps all local connections of a gateway to one sender, because they may all serve a single client.
-fn sender_of(origin: Origin) -> Origin {
+fn sender_of(origin: ClientOrigin) -> ClientOrigin {
     if is_local(origin.connection) {
-        Origin { connection: ConnectionId(u64::MAX), ..origin }
+        ClientOrigin { connection: ConnectionId(u64::MAX), ..origin }
     } else {
         origin
     }

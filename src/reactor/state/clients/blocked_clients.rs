@@ -13,7 +13,7 @@ use sunstar_kv::{self as kv, Machine};
 use sunstar_txn::envelope::waiter_id;
 use sunstar_wire::client::WriteBatch;
 
-use crate::messages::requests::Origin;
+use crate::messages::requests::ClientOrigin;
 
 /// The reserved session ID of the frames by which a leader suspends blocked commands. No client ever gets it.
 pub(crate) const SUSPEND_SESSION: SessionId = SessionId(u64::MAX);
@@ -25,7 +25,7 @@ const ROUTE_TTL: Micros = Micros::from_secs(5);
 pub(crate) struct BlockedClients {
     routes: VecMap<GroupId, ClientRoutes>,
     /// The other cores to which each open connection has sent writes, and which may hold its blocked commands.
-    forwarded_to: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
+    cores_by_connection: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
 }
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ struct ClientRoutes {
 }
 
 pub(crate) struct ClientRoute {
-    origin: Origin,
+    origin: ClientOrigin,
     pub slot: Slot,
     pub id: Vec<u8>,
     renewed_at: WallTime,
@@ -49,7 +49,7 @@ impl BlockedClients {
         &mut self,
         group: GroupId,
         token: u64,
-        origin: Origin,
+        origin: ClientOrigin,
         operation: kv::Operation<'_>,
         now: WallTime,
     ) -> bool {
@@ -65,20 +65,23 @@ impl BlockedClients {
     }
 
     /// Removes and returns the connection of a blocked command that has been served.
-    pub(super) fn take(&mut self, group: GroupId, token: u64) -> Option<Origin> {
+    pub(super) fn take_origin(&mut self, group: GroupId, token: u64) -> Option<ClientOrigin> {
         self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
     }
 
     pub(crate) fn record_forwarded(&mut self, connection: ConnectionId, to: CoreId) {
-        self.forwarded_to.entry(connection).or_default().insert(to);
+        self.cores_by_connection.entry(connection).or_default().insert(to);
     }
 
     /// Removes and returns the cores that got writes from `connection`, and so must be notified when it closes.
     pub(crate) fn take_forwarded(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
-        self.forwarded_to.remove(&connection).unwrap_or_default()
+        self.cores_by_connection.remove(&connection).unwrap_or_default()
     }
 
-    pub(crate) fn take_all_of(&mut self, origin: Origin) -> Vec<(GroupId, ClientRoute)> {
+    pub(crate) fn take_connection_routes(
+        &mut self,
+        origin: ClientOrigin,
+    ) -> Vec<(GroupId, ClientRoute)> {
         let all = self.routes.iter_mut().flat_map(|(&group, routes)| {
             let own = routes.by_token.extract_if(.., move |_, route| route.origin == origin);
             own.map(move |(_, route)| (group, route))

@@ -57,7 +57,7 @@ impl HotSpots {
         self.slots.get(slot.position()).copied().unwrap_or(0)
     }
 
-    /// The keys that were sampled more than once, with their commands.
+    /// Returns the keys that were sampled more than once, each with its slot and estimated command count.
     pub(crate) fn hot_keys(&self) -> impl Iterator<Item = (Slot, &[u8], u32)> {
         let hot = self.keys.iter().filter(|it| it.samples > 1 && !it.key.is_empty());
         hot.map(|it| (it.slot, &it.key[..], it.command_count))

@@ -9,7 +9,7 @@ use super::hot_spots::HotSpots;
 /// The minimum number of commands between two samples, because each sample hashes a key.
 const SAMPLE_EVERY: usize = 16;
 
-/// The size of the largest call that is parsed to find a sample's key, in bytes.
+/// The maximum size, in bytes, of a sampled command that is parsed to find its key.
 const PARSED_CALL_BYTES_MAX: usize = 16 << 10;
 
 /// 2⁶⁴ divided by the golden ratio, whose multiples are spread evenly.
@@ -17,8 +17,8 @@ const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// How a core's commands were distributed over slots since it started.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Locality {
-    /// Calls that used keys of several slots, declared or not.
+pub struct SlotLocalityStats {
+    /// The number of commands or scripts that accessed several slots, whether or not they declared those keys.
     pub multi_slot_calls: u64,
     /// The number of commands whose slots were sampled.
     pub samples: u64,
@@ -28,7 +28,7 @@ pub struct Locality {
     commands_since_sample: usize,
 }
 
-impl Locality {
+impl SlotLocalityStats {
     /// Counts a frame's commands, and samples one once `SAMPLE_EVERY` commands have run since the last sample.
     #[inline]
     pub(super) fn record_frame(&mut self, operations: Operations<'_>, hot_spots: &mut HotSpots) {

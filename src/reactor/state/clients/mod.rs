@@ -25,22 +25,22 @@ use self::proposed::PendingProposals;
 use self::queue::ProposalQueue;
 use self::reads::PendingReads;
 use self::replies::Replies;
-use self::suspension::Suspension;
+use self::suspension::LongCommandState;
 use super::movement::orders::ApplyTarget;
 use crate::effects::LocalReplies;
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
 pub(crate) struct PendingRequests {
     /// Whether this replica reports every key change, as last announced to caching clients; `None` before the first time.
-    pub reports_changes: Option<bool>,
+    pub reports_key_changes: Option<bool>,
     /// Commands not yet in the log.
     pub queue: ProposalQueue,
     /// Proposed entries whose outcome is awaited here.
     pub proposed: PendingProposals<Vec<Waiter>>,
     pub reads: PendingReads,
-    pub suspension: Suspension,
+    pub suspension: LongCommandState,
 }
 
 impl PendingRequests {
@@ -50,7 +50,7 @@ impl PendingRequests {
 
     /// Whether a read-index round needs to start, or a confirmed one waits for its index to be applied.
     pub(crate) fn has_reads_due(&self) -> bool {
-        self.reads.has_confirmed() || self.reads.due_round_id().is_some()
+        self.reads.has_confirmed_round() || self.reads.due_round_id().is_some()
     }
 
     /// Starts a read-index round to be confirmed by `lane`, if reads are waiting. Returns the round's ID.
@@ -60,7 +60,7 @@ impl PendingRequests {
         Some(context)
     }
 
-    /// Completes a read round that another lane confirmed at `index`, or retries it if `index` is `None`.
+    /// Records the read index that another of the group's logs returned for a batch of reads, or retries on `None`.
     pub(crate) fn finish_read_round(&mut self, context: u64, index: Option<Index>) {
         if let Some(index) = index {
             self.reads.confirm(context, index);
@@ -75,7 +75,7 @@ impl PendingRequests {
     }
 
     /// The connections that await an answer.
-    pub(crate) fn origins(&self) -> BTreeSet<Origin> {
+    pub(crate) fn origins(&self) -> BTreeSet<ClientOrigin> {
         let proposed = self.proposed.waiters().flatten();
         (self.suspension.waiters().iter())
             .chain(proposed)
@@ -126,13 +126,16 @@ impl Outbox {
     }
 
     /// Passes another core's reply on to a connection of this one.
-    pub(crate) fn relay(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        self.replies.buffer(Origin { core: None, connection }).frames.extend_from_slice(bytes);
+    pub(crate) fn relay_reply(&mut self, connection: ConnectionId, bytes: &[u8]) {
+        self.replies
+            .buffer(ClientOrigin { core: None, connection })
+            .frames
+            .extend_from_slice(bytes);
     }
 
     /// Passes another core's replies on to a connection of this core's gateway.
     pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
-        self.replies.buffer(Origin { core: None, connection }).local_replies.extend(replies);
+        self.replies.buffer(ClientOrigin { core: None, connection }).local_replies.extend(replies);
     }
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome

@@ -46,7 +46,7 @@ impl ProposalParts {
         }
     }
 
-    fn join(self) -> Proposal {
+    fn into_proposal(self) -> Proposal {
         if self.earlier_buffers.is_empty() {
             return self.proposal;
         }
@@ -93,14 +93,14 @@ impl ProposalQueue {
     /// Adds a frame to the newest proposal, or to a new one if that would grow past `entry_max`
     /// bytes.
     pub(crate) fn push(&mut self, waiting: Waiter, frame: &[u8], entry_max: usize) {
-        self.push_unawaited(frame, entry_max);
+        self.push_without_waiter(frame, entry_max);
         let parts = self.proposals.back_mut().expect("pushed to just now");
         parts.proposal.waiters.push(waiting);
     }
 
     /// Adds a frame whose outcome no client awaits. Either all frames of a queue are awaited, or
     /// none.
-    pub(crate) fn push_unawaited(&mut self, frame: &[u8], entry_max: usize) {
+    pub(crate) fn push_without_waiter(&mut self, frame: &[u8], entry_max: usize) {
         let parts = self.proposal_for(frame.len(), entry_max);
         if parts.should_append(frame.len()) {
             parts.proposal.payload.extend_from_slice(frame);
@@ -123,7 +123,7 @@ impl ProposalQueue {
     pub(crate) fn pop(&mut self) -> Option<Proposal> {
         let parts = self.proposals.pop_front()?;
         self.bytes -= parts.bytes;
-        Some(parts.join())
+        Some(parts.into_proposal())
     }
 
     /// Returns the proposal that the next `length` bytes go into, starting a new one if needed, and counts the bytes.

@@ -5,15 +5,15 @@ use sunstar_base::{GroupId, Time};
 
 #[derive(Default)]
 pub(crate) struct ReadCopies {
-    /// The groups that store data between reads, each with the bytes of its scratch copies. A suspended replica keeps
-    /// its last value.
+    /// The groups that cache data between reads, each with the bytes of keys copied for scripts. The value is not
+    /// updated while a long-running command is suspended.
     pub groups: VecMap<GroupId, u64>,
     /// When the stored replies and scratch copies are next checked for expiry. Set whenever `groups` is not empty.
     pub sweep_at: Option<Time>,
 }
 
 impl ReadCopies {
-    pub(crate) fn bytes_excluding(&self, group: GroupId) -> u64 {
+    pub(crate) fn other_groups_bytes(&self, group: GroupId) -> u64 {
         self.groups.iter().filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum()
     }
 }

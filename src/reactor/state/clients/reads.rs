@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
-use sunstar_txn::envelope::is_provisional_read;
+use sunstar_txn::envelope::allows_stale_read;
 use sunstar_wire::client::{Operation, OperationKind, Request, parse_request};
 use sunstar_wire::frame;
 
@@ -83,7 +83,7 @@ impl PendingReads {
     /// Whether all reads queued for the next read-index round tolerate stale data.
     pub(crate) fn tolerates_stale_state(&self) -> bool {
         let is_provisional =
-            |it: Operation<'_>| it.kind == OperationKind::Call && is_provisional_read(it.value);
+            |it: Operation<'_>| it.kind == OperationKind::Call && allows_stale_read(it.value);
         frame::trusted_frames(&self.next_round.frames).all(|frame| {
             matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(is_provisional))
         })
@@ -141,14 +141,13 @@ impl PendingReads {
         self.confirmed.push_front((Index::ZERO, round));
     }
 
-    /// Whether a round waits for its index to be applied.
-    pub(crate) fn has_confirmed(&self) -> bool {
+    /// Whether any batch of reads has its read index, and waits for that index to be applied.
+    pub(crate) fn has_confirmed_round(&self) -> bool {
         !self.confirmed.is_empty()
     }
 
-    /// Whether some round can be answered, with the log applied up to `applied` and its time at
-    /// `clock`.
-    pub(crate) fn has_answerable(&self, applied: Index, clock: WallTime) -> bool {
+    /// Whether any batch of reads can be answered, given the state machine's `applied` index and its time, `clock`.
+    pub(crate) fn has_answerable_round(&self, applied: Index, clock: WallTime) -> bool {
         self.confirmed.iter().any(|(index, round)| *index <= applied && round.awaited_time <= clock)
     }
 
@@ -208,7 +207,10 @@ mod tests {
         let second = reads.due_round_id().expect("one waits");
         reads.start_round(second, None);
         reads.confirm(first, Index(7));
-        assert!(!reads.has_confirmed(), "it saw what was committed before the second read came");
+        assert!(
+            !reads.has_confirmed_round(),
+            "it saw what was committed before the second read came"
+        );
         reads.confirm(second, Index(9));
         let round = reads.pop_confirmed(WallTime(0), |_, index| index <= Index(9));
         assert_eq!(round.expect("confirmed").waiters[0].request, 2);

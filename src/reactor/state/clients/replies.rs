@@ -9,7 +9,7 @@ use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
 use sunstar_wire::map::ClusterView;
 
 use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -17,10 +17,10 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The buffered replies of the current event-loop turn.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
-    buffers: BTreeMap<Origin, ReplyBuffer>,
+    buffers: BTreeMap<ClientOrigin, ReplyBuffer>,
     /// Replies of earlier turns that wait for Pub/Sub messages, each with the number of the last
     /// message that must arrive first.
-    withheld: VecDeque<(u64, BTreeMap<Origin, ReplyBuffer>)>,
+    awaiting_pubsub: VecDeque<(u64, BTreeMap<ClientOrigin, ReplyBuffer>)>,
     closes: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
@@ -36,12 +36,17 @@ pub(super) struct ReplyBuffer {
 }
 
 impl Replies {
-    pub(super) fn buffer(&mut self, origin: Origin) -> &mut ReplyBuffer {
+    pub(super) fn buffer(&mut self, origin: ClientOrigin) -> &mut ReplyBuffer {
         self.buffers.entry(origin).or_default()
     }
 
     /// Replies with the answers of `builder`, which is then empty.
-    pub(super) fn send(&mut self, origin: Origin, head: &ReplyHead, builder: &mut ReplyBuilder) {
+    pub(super) fn send(
+        &mut self,
+        origin: ClientOrigin,
+        head: &ReplyHead,
+        builder: &mut ReplyBuilder,
+    ) {
         let buffer = self.buffer(origin);
         if is_local(origin.connection) {
             buffer.local_replies.push(LocalReply::Answers(builder.take_reply(head)));
@@ -53,7 +58,7 @@ impl Replies {
     /// Like `send`, for answers with values read, which count against the event-loop turn's limit.
     pub(super) fn send_values(
         &mut self,
-        origin: Origin,
+        origin: ClientOrigin,
         head: &ReplyHead,
         builder: &mut ReplyBuilder,
     ) {
@@ -61,11 +66,10 @@ impl Replies {
         self.send(origin, head, builder);
     }
 
-    /// Replies without answers, and drops those of `builder`. `detail` is for people, so the local
-    /// gateway does not get it.
+    /// Sends a rejection, and discards the results in `builder`. The local gateway does not get the `detail` text.
     pub(super) fn send_refusal(
         &mut self,
-        origin: Origin,
+        origin: ClientOrigin,
         head: &ReplyHead,
         detail: Option<&str>,
         builder: &mut ReplyBuilder,
@@ -109,10 +113,10 @@ impl Replies {
         undelivered: Option<RangeInclusive<u64>>,
         effects: &mut Effects,
     ) {
-        if undelivered.is_some() || !self.withheld.is_empty() {
-            self.withhold(undelivered.filter(|_| self.closes.is_empty()));
+        if undelivered.is_some() || !self.awaiting_pubsub.is_empty() {
+            self.delay_for_pubsub(undelivered.filter(|_| self.closes.is_empty()));
         }
-        while let Some((Origin { core, connection }, buffer)) = self.buffers.pop_first() {
+        while let Some((ClientOrigin { core, connection }, buffer)) = self.buffers.pop_first() {
             let ReplyBuffer { frames: bytes, local_replies: replies } = buffer;
             match (core, is_local(connection)) {
                 (None, false) => effects.replies.push(Reply { connection, bytes }),
@@ -127,18 +131,19 @@ impl Replies {
                 }
             }
         }
-        effects.closes.append(&mut self.closes);
+        effects.connections_to_close.append(&mut self.closes);
         self.value_bytes = 0;
     }
 
     /// Moves the replies that must wait for scripts' Pub/Sub messages out of the send buffers. Each connection's
     /// replies keep their order.
     #[cold]
-    fn withhold(&mut self, undelivered: Option<RangeInclusive<u64>>) {
+    fn delay_for_pubsub(&mut self, undelivered: Option<RangeInclusive<u64>>) {
         let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);
         let own = std::mem::take(&mut self.buffers);
-        self.withheld.extend((!own.is_empty()).then_some((last, own)));
-        while let Some((_, buffers)) = self.withheld.pop_front_if(|(last, _)| *last < first) {
+        self.awaiting_pubsub.extend((!own.is_empty()).then_some((last, own)));
+        while let Some((_, buffers)) = self.awaiting_pubsub.pop_front_if(|(last, _)| *last < first)
+        {
             for (origin, ReplyBuffer { frames, local_replies }) in buffers {
                 let buffer = self.buffer(origin);
                 buffer.frames.extend(frames);

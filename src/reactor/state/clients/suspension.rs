@@ -24,19 +24,19 @@ pub(crate) struct LongCommands {
 }
 
 #[derive(Default)]
-pub(crate) struct Suspension {
+pub(crate) struct LongCommandState {
     /// The suspended entry or read. Set exactly while the machine is suspended.
-    pub work: Option<Box<SuspendedWork>>,
+    pub suspended_task: Option<Box<SuspendedWork>>,
     /// The event-loop turn in which the last suspended command finished.
-    pub finished_turn: Option<u64>,
-    /// Whether reads are answered before the next entry, because the last suspended work was an entry.
+    pub last_finished_turn: Option<u64>,
+    /// Whether reads go before the next entry, because the last long-running task was an entry and not a read.
     pub serves_reads_first: bool,
-    pub notices: BusyNotices,
+    pub busy_notices: BusyNotices,
 }
 
-impl Suspension {
+impl LongCommandState {
     pub(super) fn waiters(&self) -> &[Waiter] {
-        match self.work.as_deref() {
+        match self.suspended_task.as_deref() {
             Some(SuspendedWork::Entry { waiters, .. }) => waiters,
             Some(SuspendedWork::Read { round, .. }) => &round.waiters,
             None => &[],
@@ -50,7 +50,7 @@ pub(crate) enum SuspendedWork {
 }
 
 impl LongCommands {
-    /// How many of this node's groups own slots, and so can each hold a long reply. Counted once in each epoch.
+    /// Returns how many of this node's groups own slots, and so may each buffer a large reply. Cached per shard map.
     pub(crate) fn slot_owner_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
         if self.slot_owners_cache.0 != map.epoch {
             let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));

@@ -1,8 +1,8 @@
-//! Whether memory lets a committed entry be applied (`memory::applying`).
+//! The state that holds back committed entries while memory is short (`memory::applying`).
 
 use sunstar_base::Time;
 use sunstar_kv::{DataLimit, Evictable, Machine, SizeLimit};
-use sunstar_wire::allowance::{GrowthLimitView, OnFull};
+use sunstar_wire::allowance::{GrowthLimitView, OnMemoryFull};
 
 /// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
@@ -29,9 +29,10 @@ pub(crate) struct MemoryStall {
 #[inline]
 pub(crate) fn apply_size_limit(machine: &mut Machine, payload: &[u8]) {
     let limit = GrowthLimitView::from_entry(payload);
-    let (bytes_max, excess) = limit.map_or((0, OnFull::Defer), |it| (it.bytes_max, it.on_full));
-    machine.set_limit(SizeLimit { bytes_max, is_hard: excess == OnFull::Reject });
-    if excess == OnFull::DeferWithLocks {
+    let (bytes_max, excess) =
+        limit.map_or((0, OnMemoryFull::Defer), |it| (it.bytes_max, it.on_full));
+    machine.set_limit(SizeLimit { bytes_max, is_hard: excess == OnMemoryFull::Reject });
+    if excess == OnMemoryFull::DeferWithLocks {
         machine.renew_pipeline_locks();
     }
     if let Some(bound) = limit.and_then(|it| it.maxmemory) {

@@ -19,7 +19,7 @@ const ROUND_PAUSE: Micros = Micros::from_millis(1);
 /// Core 0's state for redistributing the node's memory among the cores.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBalancer {
-    /// The cores' reports while a round is in flight; empty between rounds.
+    /// Each core's memory report, while memory is being redistributed among the cores; otherwise empty.
     reports: Vec<Option<CoreMemoryReport>>,
     is_round_requested: bool,
     next_round_at: Time,
@@ -30,13 +30,13 @@ impl MemoryBalancer {
         self.is_round_requested = true;
     }
 
-    /// Returns when the next redistribution round starts.
+    /// Returns when the node's memory is next redistributed among its cores, if that was requested.
     pub(super) fn deadline(&self) -> Option<Time> {
         (self.is_round_requested && self.reports.is_empty()).then_some(self.next_round_at)
     }
 
     /// Starts a redistribution round if one is due. Returns whether it did.
-    pub(crate) fn maybe_begin(&mut self, now: Time, smp: u16) -> bool {
+    pub(crate) fn maybe_begin_round(&mut self, now: Time, smp: u16) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {
             (self.is_round_requested, self.reports) = (false, vec![None; smp.into()]);
@@ -45,7 +45,7 @@ impl MemoryBalancer {
     }
 
     /// Takes a core's report. Returns the reports of all cores once the last has arrived.
-    pub(crate) fn add(
+    pub(crate) fn record_report(
         &mut self,
         now: Time,
         from: CoreId,
@@ -110,11 +110,14 @@ pub(crate) fn divide_memory(
 
 /// Computes each core's share of `memory` for status reports, so that each core looks about as full as the node.
 fn set_displayed_shares(shares: &mut [CoreShare], reports: &[CoreMemoryReport], memory: u64) {
-    /// For the display, 1/N of the node's memory counts as evenly used, so that an empty core has a share too.
-    const EVEN_DIVISOR: u64 = 16;
+    /// In status reports, 1/N of the node's memory counts as used equally by all cores, so an empty core has a share.
+    const EVEN_SHARE_DIVISOR: u64 = 16;
     let state: u64 = reports.iter().map(|stats| stats.usage.state_bytes).sum();
-    let even =
-        if state > memory { 0 } else { (memory / EVEN_DIVISOR / reports.len() as u64).max(1) };
+    let even = if state > memory {
+        0
+    } else {
+        (memory / EVEN_SHARE_DIVISOR / reports.len() as u64).max(1)
+    };
     let (mut left, mut weights) =
         (memory.checked_sub(state).unwrap_or(memory), state + even * reports.len() as u64);
     for (share, CoreMemoryReport { usage, .. }) in shares.iter_mut().zip(reports) {

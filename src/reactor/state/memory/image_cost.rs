@@ -16,7 +16,7 @@ pub(crate) enum ImageUse {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cost {
+pub(crate) struct ImageCost {
     pub group: GroupId,
     pub used_for: ImageUse,
     /// The bytes retained only by the copy-on-write image: currently, and in the worst case.

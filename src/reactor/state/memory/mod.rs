@@ -18,7 +18,7 @@ use sunstar_base::{GroupId, Time};
 use self::apply_gate::ApplyGate;
 use self::pressure::{GroupEviction, MemoryPressure};
 use self::reservations::Reservations;
-use self::reserver::Reserver;
+use self::reserver::MemoryReserver;
 use self::share::MemoryShare;
 use crate::config::ReactorConfig;
 
@@ -66,7 +66,7 @@ pub(crate) struct ReplicaMemory {
     /// The memory that the replica has reserved, and for which proposers.
     pub reservations: Reservations,
     /// The replica's memory request to the members, if it proposes commands or imports slots.
-    pub reserver: Option<Box<Reserver>>,
+    pub reserver: Option<Box<MemoryReserver>>,
     pub apply_gate: ApplyGate,
     pub eviction: GroupEviction,
     /// The state machine's peak size in bytes since the last snapshot that its shrinking triggered.
@@ -100,7 +100,7 @@ pub(crate) struct MemoryUsage {
     pub evictable: u64,
     /// The bytes of non-evictable data that prepared transactions are going to remove.
     pub pending_removal: u64,
-    /// The bytes that are reserved beyond `state`.
+    /// The bytes of memory reserved for the state machine to grow beyond its current size.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
     pub entry_bytes: u64,
@@ -114,7 +114,7 @@ pub(crate) struct MemoryUsage {
 
 impl MemoryUsage {
     /// Updates a core's totals for a replica that held `before` and now holds `after`.
-    pub(crate) fn replace(&mut self, before: Self, after: Self) {
+    pub(crate) fn apply_change(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
         replace(&mut self.data_bytes, before.data_bytes, after.data_bytes);

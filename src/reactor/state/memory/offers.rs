@@ -23,7 +23,7 @@ struct MemberOffer {
 }
 
 impl MemoryOffers {
-    /// Replaces the list of members, keeping the offers of those that stay.
+    /// Replaces the list of group members, keeping the memory grants of the members that stay.
     pub(crate) fn set_members(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let mut before = std::mem::take(&mut self.0);
         for node in nodes {
@@ -38,13 +38,13 @@ impl MemoryOffers {
 
     /// Forgets the offer of a node that is down or has restarted, whose reservation is gone.
     /// Returns whether it is a member.
-    pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
+    pub(crate) fn forget_offer(&mut self, node: NodeId, is_up: bool) -> bool {
         let Some(member) = self.0.iter_mut().find(|it| it.node == node) else { return false };
         *member = MemberOffer { is_excluded: !is_up, ..MemberOffer::new(node) };
         true
     }
 
-    /// Records a new memory request to all members, and caps their earlier offers at `ceiling` bytes.
+    /// Records that all members were asked to reserve memory, and caps their earlier grants at `ceiling` bytes.
     pub(crate) fn begin(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
         for member in &mut self.0 {
             member.silent_since.get_or_insert(now);
@@ -55,7 +55,7 @@ impl MemoryOffers {
         }
     }
 
-    /// Records a member's answer. Only an answer to the current request, `number`, updates its offer.
+    /// Records a member's reply to a memory request. Only a reply to the current request, `number`, updates its grant.
     pub(crate) fn record(&mut self, now: Time, node: NodeId, offer: MemoryOffer, number: u64) {
         let Some(member) = self.0.iter_mut().find(|member| member.node == node) else { return };
         let is_current = offer.number == number;
@@ -65,7 +65,7 @@ impl MemoryOffers {
         member.silent_since = (!member.has_answered(number)).then_some(now);
     }
 
-    /// Leaves out the members that have been silent for too long.
+    /// Excludes from memory reservations the members that have not answered a request in time.
     pub(crate) fn exclude_silent(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
             let part = if member.offer.is_some() { 1 } else { FIRST_TIMEOUT_DIVISOR };
@@ -80,13 +80,13 @@ impl MemoryOffers {
         self.active_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
     }
 
-    /// Returns the smallest state size offered by any member, assuming `default` for members that have not answered.
+    /// Returns the smallest state size that any member has reserved memory for; `default` replaces a missing answer.
     pub(super) fn smallest_offer(&self, default: u64) -> u64 {
         let offered = self.active_members().map(|it| it.offer.map_or(default, |offer| offer.bytes));
         offered.min().unwrap_or(default)
     }
 
-    /// Like `smallest_offer`, but each of `lenders` adds `1 / part` of its memory to its offer.
+    /// Returns the smallest reservation of any member, after adding `1 / part` of each lender's memory to its own.
     pub(crate) fn smallest_with_loans(&self, default: u64, lenders: &[NodeId], part: u64) -> u64 {
         let offered = self.active_members().map(|it| {
             let loan = |offer: MemoryOffer| {
@@ -106,7 +106,7 @@ impl MemoryOffers {
         offers.min_by_key(|offer| (offer.bytes, rank(offer.verdict))).map(|offer| offer.verdict)
     }
 
-    /// The members that have made an offer, each with its `--memory`.
+    /// Returns the members that have answered a memory request, each with its `--memory` limit.
     pub(crate) fn memory_limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
     }

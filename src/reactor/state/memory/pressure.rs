@@ -4,7 +4,7 @@ use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};
 use sunstar_kv::Evictable;
 
-use crate::messages::memory::{EvictionQuota, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, Shortfall};
 
 /// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(crate) struct EvictionPoll {
     pub deadline: Time,
     /// The groups whose leaders have not answered.
     pub pending: Vec<GroupId>,
-    pub reports: Vec<Report>,
+    pub reports: Vec<EvictionReport>,
 }
 
 /// Core 0's state of the node-wide poll for eviction candidates. Only one poll runs at a time.
@@ -51,7 +51,7 @@ pub(crate) struct NodeEvictionPoll {
     /// The number of cores that have yet to send their eviction reports; 0 between polls.
     pub pending_cores: u16,
     /// The groups' eviction reports received so far, by core.
-    pub reports: Vec<(CoreId, Vec<Report>)>,
+    pub reports: Vec<(CoreId, Vec<EvictionReport>)>,
     /// The earliest time of the next poll for eviction candidates.
     pub next_poll_at: Time,
 }
@@ -59,7 +59,7 @@ pub(crate) struct NodeEvictionPoll {
 impl MemoryPressure {
     /// Whether the data size is limited by an eviction policy or by `maxmemory`.
     #[inline]
-    pub(crate) const fn limits_data(&self) -> bool {
+    pub(crate) const fn has_data_limit(&self) -> bool {
         self.eviction_config.is_some() || self.maxmemory.is_some()
     }
 
@@ -81,7 +81,7 @@ pub(crate) struct GroupEviction {
     pub last_proposal: ((Term, Index), u64),
     /// The cached sample of eviction ranks and its expiry. Members that get the same sample make the same choice.
     pub sampled_ranks: Option<(Vec<(u64, u64)>, Time)>,
-    /// While eviction lags because one entry cannot hold enough keys: the smallest data size seen.
+    /// The smallest data size seen since eviction fell behind (one entry cannot evict enough keys); otherwise `None`.
     pub lagging_data_min: Option<u64>,
     /// Whether commands wait for eviction, because the data has grown beyond `lagging_data_min`.
     pub holds_commands: bool,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use sunstar_kv::EVICTION_RANK_MIN;
 
-use crate::messages::memory::{EvictionQuota, Report, Shortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, Shortfall};
 
 /// One eviction round frees at most 1/N of the evictable bytes, because the members' sampling errors add up.
 const EVICTION_STEP_DIVISOR: u64 = 4;
@@ -22,12 +22,13 @@ pub(crate) struct EvictionLimits {
 
 /// Computes each group's eviction quota, to move the node towards its limit and cover a command's `shortfall`.
 pub(crate) fn compute_quotas(
-    reports: &[&Report],
+    reports: &[&EvictionReport],
     limits: EvictionLimits,
     shortfall: Option<Shortfall>,
 ) -> Vec<EvictionQuota> {
-    let sum =
-        |field: fn(&Report) -> u64| reports.iter().map(|it| field(it)).fold(0, u64::saturating_add);
+    let sum = |field: fn(&EvictionReport) -> u64| {
+        reports.iter().map(|it| field(it)).fold(0, u64::saturating_add)
+    };
     let (data, evictable) = (sum(|it| it.size), sum(|it| it.evictable_bytes));
     let excess = data.saturating_sub(sum(|it| it.unconfirmed)).saturating_sub(limits.limit);
     let freeable = evictable.saturating_sub(sum(|it| it.in_use_bytes));
@@ -58,7 +59,7 @@ pub(crate) fn compute_quotas(
         (left, rank_min) = (left.saturating_sub(bytes), rank);
     }
     let shares = reports.iter().zip(shares).filter(|&(_, bytes)| bytes > 0);
-    let quota = |(report, bytes): (&&Report, u64)| EvictionQuota {
+    let quota = |(report, bytes): (&&EvictionReport, u64)| EvictionQuota {
         group: report.group,
         bytes,
         size_min: report.size.saturating_sub(bytes),
@@ -74,13 +75,23 @@ mod tests {
     use super::*;
 
     /// A group whose keys have these levels of coldness, and 100 bytes each.
-    fn report(group: u32, levels: &[u64]) -> Report {
+    fn report(group: u32, levels: &[u64]) -> EvictionReport {
         let sample = levels.iter().map(|level| (level * EVICTION_RANK_MIN, 100)).collect();
         let size = 100 * levels.len() as u64;
-        Report { group: GroupId(group), size, evictable_bytes: size, sample, ..Report::default() }
+        EvictionReport {
+            group: GroupId(group),
+            size,
+            evictable_bytes: size,
+            sample,
+            ..EvictionReport::default()
+        }
     }
 
-    fn amounts(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
+    fn amounts(
+        reports: &[EvictionReport],
+        limit: u64,
+        shortfall: Option<Shortfall>,
+    ) -> Vec<(u32, u64)> {
         let reports: Vec<_> = reports.iter().collect();
         let limits = EvictionLimits { limit, headroom: 10, samples: 5 };
         let quotas = compute_quotas(&reports, limits, shortfall);
@@ -103,7 +114,7 @@ mod tests {
 
     #[test]
     fn data_that_may_be_counted_twice_causes_no_eviction() {
-        let reports = [Report { unconfirmed: 100, ..report(1, &[5]) }, report(2, &[5])];
+        let reports = [EvictionReport { unconfirmed: 100, ..report(1, &[5]) }, report(2, &[5])];
         assert_eq!(amounts(&reports, 150, None), []);
     }
 
@@ -117,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_shortfall_evicts_only_if_still_open_and_coverable() {
-        let reports = [Report { in_use_bytes: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
+        let reports =
+            [EvictionReport { in_use_bytes: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
         let made = |bytes, node_data_bytes| {
             amounts(&reports, 1_000, Some(Shortfall { bytes, node_data_bytes }))
         };

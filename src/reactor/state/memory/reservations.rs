@@ -1,9 +1,9 @@
 //! The memory that a replica has reserved, and for which proposer (`memory::reservations`).
 
 use sunstar_base::{Index, NodeId, Term, Time};
-use sunstar_wire::peer::{ReservationStatus, Reserve};
+use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
-/// The sizes that a replica has reserved for its state.
+/// The memory that a replica has reserved for its state machine to grow, at the request of proposing nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     /// One reservation for each node that proposes commands, or did.
@@ -19,34 +19,35 @@ pub(crate) struct Reservation {
     pub node: NodeId,
     /// The term in which the proposing node requested this reservation.
     pub term: Term,
-    pub request: Reserve,
+    pub request: ReserveRequest,
     /// The state machine size, in bytes, for which memory is reserved.
     pub bytes: u64,
     /// The last answer to the proposing node's memory request; `None` while that request is unanswered.
     pub last_answer: Option<ReservationStatus>,
     /// The round of memory redistribution among cores that the answer waits for, if any.
-    pub round: Option<u64>,
+    pub awaited_rebalance: Option<u64>,
     /// The deadline for other groups to release memory, and when that deadline is forgotten. The deadline outlives the
     /// request, so that later requests do not wait for the same memory again.
-    pub reclaim_wait: Option<(Time, Time)>,
+    pub reclaim_deadlines: Option<(Time, Time)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExpiringReservation {
     pub bytes: u64,
-    pub until: Expiry,
+    pub until: ReservationEnd,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Expiry {
-    /// The reservation expires once this entry, or one of a later term, is applied.
+pub(crate) enum ReservationEnd {
+    /// The memory reservation expires once the entry with this term and index, or one of a later term, is applied.
     Applied(Term, Index),
-    /// The reservation expires at this time. Used for other lanes' entries, which have no index until merged.
+    /// The memory reservation expires at this time. Used for entries of a multi-leader group's other logs, whose index
+    /// in the combined order is not known yet.
     Time(Time),
 }
 
 impl Reservations {
-    /// Whether applying an entry may end a reservation.
+    /// Whether applying an entry of `term` may release one of the memory reservations.
     pub(crate) fn may_expire(&self, term: Term) -> bool {
         !self.expiring.is_empty()
             || self.by_node.iter().any(|reservation| reservation.has_expired(term))

@@ -1,8 +1,8 @@
 //! The state of a proposer's memory requests to its group's members (`memory::reserver`).
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
-use sunstar_wire::allowance::{DataLimit, OnFull, encode_allowance};
-use sunstar_wire::peer::{ReservationStatus, Reserve};
+use sunstar_wire::allowance::{MaxmemoryLimit, OnMemoryFull, encode_allowance};
+use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 
 use super::offers::MemoryOffers;
 
@@ -10,18 +10,18 @@ use super::offers::MemoryOffers;
 /// answers.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
-pub(crate) struct Reserver {
+pub(crate) struct MemoryReserver {
     pub term: Term,
-    /// The index of the configuration whose members are asked; `None` while entries carry no memory limit, and only
-    /// this node is asked.
+    /// The log index of the Raft configuration whose members are asked to reserve memory; `None` while entries carry no
+    /// memory limit, and only this node is asked.
     pub config_index: Option<Index>,
     pub offers: MemoryOffers,
     /// The last memory request, and the times at which it was first and last sent.
-    pub request: Reserve,
-    pub opened_at: Time,
+    pub request: ReserveRequest,
+    pub first_asked_at: Time,
     pub asked_at: Time,
     /// Whether some member has not answered the last memory request yet.
-    pub is_waiting: bool,
+    pub awaits_members: bool,
     /// Whether the last memory request is for a command that ran out of memory.
     pub is_for_oom_command: bool,
     /// Whether the last answered request was granted less memory than it wanted.
@@ -30,10 +30,10 @@ pub(crate) struct Reserver {
     pub wanted_size: u64,
 
     /// The state size that every member has reserved.
-    pub offered_size: u64,
-    /// The state size limit written into entries: the part of `offered_size` that commands may use.
+    pub reserved_size: u64,
+    /// The size to which new entries may grow the state machine: the part of `reserved_size` that commands may use.
     pub size_limit: u64,
-    pub refusal: Option<MemoryRefusal>,
+    pub memory_refusal: Option<MemoryRefusal>,
     /// Whether the member that refused the request is evicting keys to satisfy it.
     pub awaits_eviction: bool,
     /// Whether slots are about to move off the member that refused the request (`memory::deferral`).
@@ -43,11 +43,11 @@ pub(crate) struct Reserver {
     pub slot_move_wait: Option<SlotMoveWait>,
     /// Whether entries renew the key locks of pipelined batches while commands wait for slots to move.
     pub renews_locks: bool,
-    /// The encoded `size_limit`, which is appended to each new entry.
-    pub frame: AlignedBuf,
+    /// `size_limit` encoded as a frame. It is appended to each new entry, to bound how far that may grow the state.
+    pub size_limit_frame: AlignedBuf,
     /// While the state plus the queued commands stay below this size, no reservation check is needed; 0 forces a check.
     pub fast_path_threshold: u64,
-    /// The state size below which the reservation is lowered.
+    /// The state machine size, in bytes, below which the proposer gives back part of the reserved memory.
     pub release_threshold: u64,
 
     /// The state size at which a command ran out of memory, and when that record expires.
@@ -67,7 +67,7 @@ pub(crate) struct Reserver {
 /// A member's answer that it has no more memory to reserve.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryRefusal {
-    pub at: Time,
+    pub refused_at: Time,
     /// The bytes used by this node's other state machines when the memory request was rejected.
     pub other_states_bytes: u64,
 }
@@ -75,7 +75,7 @@ pub(crate) struct MemoryRefusal {
 /// Records that a command exceeded its group's share of `maxmemory`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MaxmemoryHit {
-    pub at: Time,
+    pub hit_at: Time,
     /// Whether the command is small enough to fit on a node that is half full.
     pub is_small_command: bool,
     /// Whether slots are about to move off this node, so that commands exceeding `maxmemory` are deferred.
@@ -85,16 +85,16 @@ pub(crate) struct MaxmemoryHit {
 /// The deadline until which commands that lack memory wait for a slot migration instead of being rejected.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotMoveWait {
-    /// The map's epoch and the group's slots in transit when the wait was last renewed.
+    /// The shard map epoch and number of migrating slots when the deadline was last extended, to detect progress.
     pub progress: (u64, usize),
     pub until: Time,
     /// When a command last lacked memory.
     pub last_shortage_at: Time,
 }
 
-impl Reserver {
+impl MemoryReserver {
     /// Returns the bytes by which the command that ran out of memory exceeds `size_limit`.
-    pub(crate) fn shortfall(&self) -> u64 {
+    pub(crate) fn missing_bytes(&self) -> u64 {
         self.oom_size.map_or(0, |(min_size, _)| min_size.saturating_sub(self.size_limit))
     }
 
@@ -105,7 +105,7 @@ impl Reserver {
         self.is_needed_size_known && self.offers.memory_limits().all(|(_, memory)| growth < memory)
     }
 
-    /// The size of the state at which half of the headroom is used.
+    /// Returns the state size at which half of the reserved headroom is used up, so that more should be reserved.
     pub(crate) fn refill_threshold(&self) -> u64 {
         self.size_limit - self.size_limit.saturating_sub(self.request.size) / 2
     }
@@ -119,62 +119,64 @@ impl Reserver {
 
     /// Clears a member's out-of-memory answer after keys were evicted, because the state size recorded for the rejected
     /// command is now outdated.
-    pub(crate) fn forget_refusal(&mut self) {
-        if self.refusal.take().is_some() {
+    pub(crate) fn clear_memory_refusal(&mut self) {
+        if self.memory_refusal.take().is_some() {
             self.oom_size = None;
             self.update_limit_frame();
         }
     }
 
-    /// Updates `size_limit` from the offers, and ends the request once all members have answered. `refusal` is recorded
-    /// if one of them is out of memory.
+    /// Updates `size_limit` from the members' memory grants, and ends the memory request once all members have
+    /// answered. `refusal` is recorded if one of them is out of memory.
     pub(crate) fn maybe_finish_request(&mut self, refusal: MemoryRefusal) {
-        if self.is_waiting && self.offers.pending_members(self.request.number).next().is_none() {
-            self.is_waiting = false;
+        if self.awaits_members && self.offers.pending_members(self.request.number).next().is_none()
+        {
+            self.awaits_members = false;
             self.is_partly_granted =
-                self.offers.smallest_offer(self.offered_size) < self.request.desired;
+                self.offers.smallest_offer(self.reserved_size) < self.request.desired;
             let status = self.offers.smallest_offer_status();
             self.awaits_eviction = status == Some(ReservationStatus::Evicting);
             let is_refused = self.awaits_eviction || status == Some(ReservationStatus::Exhausted);
-            self.refusal = (self.is_for_oom_command && is_refused).then_some(refusal);
+            self.memory_refusal = (self.is_for_oom_command && is_refused).then_some(refusal);
         }
         self.apply_offers();
     }
 
     pub(crate) fn apply_offers(&mut self) {
-        let offered = self.offers.smallest_offer(self.offered_size);
-        self.slot_capacity_grew |= offered > self.offered_size;
-        self.offered_size = offered;
+        let offered = self.offers.smallest_offer(self.reserved_size);
+        self.slot_capacity_grew |= offered > self.reserved_size;
+        self.reserved_size = offered;
         self.size_limit = offered.saturating_sub(self.import_bytes).min(self.wanted_size);
         self.update_limit_frame();
     }
 
     /// Whether a member's `--memory` or this node's `maxmemory` has just stopped a command.
     pub(crate) const fn lacks_memory(&self) -> bool {
-        self.refusal.is_some() || self.maxmemory_hit.is_some()
+        self.memory_refusal.is_some() || self.maxmemory_hit.is_some()
     }
 
-    /// Returns when a command that now waits for slots to move last ran out of memory.
-    pub(crate) fn deferred_at(&self) -> Option<Time> {
-        let for_room = self.refusal.filter(|_| self.awaits_slot_moves).map(|it| it.at);
-        for_room.max(self.maxmemory_hit.filter(|it| it.awaits_slot_moves).map(|it| it.at))
+    /// Returns when a command last ran out of memory and was deferred until slots migrate off the full node.
+    pub(crate) fn command_deferred_at(&self) -> Option<Time> {
+        let for_room =
+            self.memory_refusal.filter(|_| self.awaits_slot_moves).map(|it| it.refused_at);
+        for_room.max(self.maxmemory_hit.filter(|it| it.awaits_slot_moves).map(|it| it.hit_at))
     }
 
-    pub(crate) fn update_fast_path(&mut self) {
+    pub(crate) fn update_fast_path_threshold(&mut self) {
         let is_fast_path = self.oom_size.is_none() && !self.lacks_memory() && !self.holds_commands;
         self.fast_path_threshold = if is_fast_path { self.refill_threshold() } else { 0 };
     }
 
     pub(crate) fn update_limit_frame(&mut self) {
-        self.update_fast_path();
-        self.frame =
+        self.update_fast_path_threshold();
+        self.size_limit_frame =
             AlignedBuf::copy_of(&self.encode_frame(self.size_limit, self.rejects_excess(), None));
     }
 
     /// Whether a command that exceeds `size_limit` is rejected, because a member is out of memory and will not free any
     /// soon.
     pub(crate) const fn rejects_excess(&self) -> bool {
-        self.refusal.is_some() && !self.awaits_eviction && !self.awaits_slot_moves
+        self.memory_refusal.is_some() && !self.awaits_eviction && !self.awaits_slot_moves
     }
 
     /// Encodes an entry's state size limit as a frame; empty while the cluster version has no such limits.
@@ -182,14 +184,15 @@ impl Reserver {
         &self,
         bytes_max: u64,
         is_final: bool,
-        data: Option<DataLimit>,
+        data: Option<MaxmemoryLimit>,
     ) -> Vec<u8> {
         let mut frame = Vec::new();
         if self.config_index.is_some() {
-            let excess = match (is_final, self.renews_locks && self.deferred_at().is_some()) {
-                (true, _) => OnFull::Reject,
-                (false, true) => OnFull::DeferWithLocks,
-                (false, false) => OnFull::Defer,
+            let excess = match (is_final, self.renews_locks && self.command_deferred_at().is_some())
+            {
+                (true, _) => OnMemoryFull::Reject,
+                (false, true) => OnMemoryFull::DeferWithLocks,
+                (false, false) => OnMemoryFull::Defer,
             };
             encode_allowance(bytes_max, excess, data, self.offers.memory_limits(), &mut frame);
         }

@@ -23,11 +23,11 @@ pub(crate) struct MemoryShare {
     pub report_requested: bool,
     /// The memory that the core's replicas lack.
     pub demand: MemoryDemand,
-    /// The number of usage reports that the core has sent, and the number of redistribution rounds completed.
+    /// The number of memory usage reports sent to core 0, and of completed redistributions of memory among the cores.
     pub reports_sent: u64,
-    pub completed_rounds: u64,
-    /// The number of the last redistribution round that the core has requested.
-    pub requested_round: u64,
+    pub completed_rebalances: u64,
+    /// The sequence number of the last redistribution of memory among cores that this core has requested.
+    pub requested_rebalance: u64,
     /// Whether memory has become available and the waiting groups have not been served from it yet.
     pub has_new_memory: bool,
     /// The growth in bytes that was last refused for want of memory, until the node has that much
@@ -45,20 +45,20 @@ impl MemoryShare {
         }
         let displayed_bytes = config.memory_max / u64::from(config.smp);
         let allotment = CoreShare { displayed_bytes, ..CoreShare::default() };
-        Self { allotment, requested_round: 1, balancer, ..Self::default() }
+        Self { allotment, requested_rebalance: 1, balancer, ..Self::default() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
         if self.has_new_memory { Some(Time(0)) } else { self.balancer.deadline() }
     }
 
-    /// Returns the other cores' memory usage at the last redistribution.
+    /// Returns the other cores' memory usage as of the last time that the node's memory was divided among its cores.
     pub(crate) const fn other_cores_usage(&self) -> UsageBytes {
         self.allotment.other_cores_usage
     }
 
-    pub(crate) const fn has_completed_round(&self, round: u64) -> bool {
-        self.completed_rounds >= round
+    pub(crate) const fn has_completed_rebalance(&self, round: u64) -> bool {
+        self.completed_rebalances >= round
     }
 
     pub(crate) fn drain_into(&mut self, sends: &mut Vec<CoreSend>) {

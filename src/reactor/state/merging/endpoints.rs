@@ -10,11 +10,11 @@ use sunstar_raft::SnapshotMeta;
 use crate::messages::lanes::LaneReport;
 use crate::messages::requests::Waiter;
 
-/// A secondary lane's end of the link to its group's state machine.
+/// The state with which a multi-leader group's extra Raft log sends its committed entries to the state machine.
 #[derive(Debug)]
 pub(crate) struct LaneSender {
     pub subscription: Subscription,
-    /// The last entry of the lane that a durable snapshot of the state covers.
+    /// The last entry of the lane's log that a durable snapshot of the group's state machine covers.
     pub last_snapshot: SnapshotMeta,
     /// The index up to which the lane's log may skip entries, because the state machine already includes them.
     pub skippable_index: Index,
@@ -30,7 +30,7 @@ pub(crate) struct LaneSender {
     /// When this lane asked its group's state machine to take a snapshot.
     pub snapshot_requested_at: Option<Time>,
     /// Whether the state machine has reported that it applies too slowly for the lane to accept more commands.
-    pub is_saturated: bool,
+    pub is_apply_backlogged: bool,
 }
 
 /// The entries that the group's state machine has requested from this lane.
@@ -56,7 +56,7 @@ impl LaneSender {
             finished_reads: Vec::new(),
             last_report: None,
             snapshot_requested_at: None,
-            is_saturated: false,
+            is_apply_backlogged: false,
         }
     }
 
@@ -70,21 +70,21 @@ impl LaneSender {
     }
 }
 
-/// The state machine's end of the link to one secondary lane: the lane's last report, and the requests sent to it.
+/// The state machine's record of one of its group's extra Raft logs: its last status, and the requests sent to it.
 #[derive(Debug, Default)]
 pub(crate) struct LaneReader {
-    pub report: LaneReport,
+    pub last_report: LaneReport,
     pub entry_request: EntryRequest,
-    /// The entry up to which the lane was told that the state machine is durable.
+    /// The last entry of the lane's log that a durable snapshot covers, as last reported to the lane.
     pub snapshot_index: Index,
-    /// The last timestamp to which the lane was asked to advance its log.
+    /// The last timestamp at which the lane was asked to append an entry, so as not to hold up the group's other logs.
     pub target_timestamp: WallTime,
-    /// The requests that await entries of the lane which are not merged yet, in order.
+    /// The client requests that wait for the lane's committed entries to be applied, in log order.
     pub waiters: VecDeque<(Index, Vec<Waiter>)>,
-    /// The read rounds in flight at the lane, each as its ID at the lane and its local ID.
+    /// The read-index requests in flight to the lane, each as a pair of the lane's ID for it and the local ID.
     pub read_rounds: Vec<(u64, u64)>,
     /// Whether the lane was last told that the state machine applies too slowly to accept more commands.
-    pub is_saturated: bool,
+    pub is_apply_backlogged: bool,
 }
 
 /// Which of a lane's entries the state machine has asked for.
@@ -95,23 +95,23 @@ pub(crate) enum EntryRequest {
     Unsent,
     /// No entries are requested, because this node has no state machine for the group.
     NoEntries,
-    /// The entries that follow the merged ones were requested, with this request ID.
+    /// The state machine has subscribed to the lane's next committed entries, with this request ID.
     Entries(u64),
     /// The next entry to merge was compacted out of the lane's log, which now begins at this index.
     Compacted(Index),
 }
 
-/// The receiving ends of all secondary lanes of one group.
+/// A state machine's receivers for the entries of its group's extra Raft logs, by lane ID.
 pub(crate) type Readers = VecMap<GroupId, LaneReader>;
 
 impl LaneReader {
-    /// Removes and returns the requests that await the entry at `index`, which has just been merged.
+    /// Removes and returns the client requests that wait for the lane's entry at `index`, as it is being applied.
     pub(crate) fn take_waiters(&mut self, index: Index) -> Vec<Waiter> {
         let found = self.waiters.pop_front_if(|(first, _)| *first == index);
         found.map(|(_, waiting)| waiting).unwrap_or_default()
     }
 
-    /// Removes and returns the requests that await entries up to `index`, which will not be merged here.
+    /// Removes and returns the clients waiting for entries up to `index`, which this node will never apply.
     pub(crate) fn take_waiters_upto(&mut self, index: Index) -> Vec<Waiter> {
         let mut given_up = Vec::new();
         while let Some((_, waiting)) = self.waiters.pop_front_if(|(first, _)| *first <= index) {
@@ -126,5 +126,6 @@ impl LaneReader {
     }
 }
 
-/// The furthest ahead of the local clock that a lane advances to match other lanes. Affects latency, not safety.
+/// How far a log's timestamps may run ahead of the local clock to catch up with the group's other logs. Affects
+/// latency, not safety.
 pub(super) const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

@@ -1,4 +1,4 @@
-//! The state of groups with several lanes: each replica's part, and the core's messages between lanes and merges.
+//! The state of multi-leader groups, whose Raft logs (lanes) are merged into one order and one state machine.
 
 pub(crate) mod endpoints;
 
@@ -22,11 +22,11 @@ const BACKLOG_BYTES_MAX: usize = 32 << 20;
 const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: CLOCK_AHEAD_MAX, backlog_bytes_max: BACKLOG_BYTES_MAX };
 
-/// A replica's part in a group with several lanes; empty in a group with one.
+/// A replica's state in a multi-leader group, which has several Raft logs (lanes); empty in an ordinary group.
 pub(crate) struct LaneState {
-    /// For a group with several lanes: the merge of their logs, and the state's position in it.
+    /// For a multi-leader group: merges its Raft logs into one order, and tracks the state machine's position in it.
     pub merger: Option<Box<Merger>>,
-    /// For a lane that is not its group's first: its link to the group's state machine.
+    /// For an extra Raft log of a multi-leader group: the state of sending its entries to the group's state machine.
     pub sender: Option<Box<LaneSender>>,
 }
 
@@ -35,7 +35,7 @@ impl LaneState {
         Self { merger: None, sender: (group.lane() > 0).then(|| Box::new(LaneSender::new())) }
     }
 
-    /// Whether this is a lane other than its group's first, which has a log but no state.
+    /// Whether this replica is one of a multi-leader group's extra Raft logs, and so has no state machine.
     pub(crate) fn is_stateless(&self) -> bool {
         self.sender.is_some()
     }
@@ -46,13 +46,14 @@ impl LaneState {
     }
 
     /// Whether the group's state machine applies too slowly for this lane to take further commands from its leader.
-    pub(crate) fn is_saturated(&self) -> bool {
-        self.merger.as_ref().is_some_and(|it| it.is_saturated)
-            || self.sender.as_ref().is_some_and(|it| it.is_saturated)
+    pub(crate) fn is_apply_backlogged(&self) -> bool {
+        self.merger.as_ref().is_some_and(|it| it.is_apply_backlogged)
+            || self.sender.as_ref().is_some_and(|it| it.is_apply_backlogged)
     }
 
-    /// Returns the last entry of this log that the merge has consumed, given that Raft has delivered up to `applied`.
-    pub(crate) fn last_merged(&self, group: GroupId, applied: Index) -> Index {
+    /// Returns this log's last entry that was passed on for merging with the group's other logs, given that Raft has
+    /// delivered up to `applied`.
+    pub(crate) fn last_merged_index(&self, group: GroupId, applied: Index) -> Index {
         match (&self.merger, &self.sender) {
             (Some(merger), _) => merger.consumed_index(group),
             (None, Some(sender)) => sender.evictable_upto(applied),
@@ -60,7 +61,8 @@ impl LaneState {
         }
     }
 
-    /// In a secondary lane, moves finished read rounds out of `output` for forwarding. Returns whether this is such a lane.
+    /// If this is a secondary lane, takes the read-index results from `output` to forward to the group's state machine.
+    /// Returns whether it is one.
     pub(crate) fn take_reads(&mut self, output: &mut raft::Output) -> bool {
         let Some(sender) = &mut self.sender else { return false };
         let failed = output.reads_failed.drain(..).map(|round| (round, None));
@@ -69,55 +71,55 @@ impl LaneState {
         true
     }
 
-    pub(crate) fn wait_us(&self) -> Option<u64> {
-        self.merger.as_deref().map(Merger::wait_us)
+    pub(crate) fn mean_merge_wait_us(&self) -> Option<u64> {
+        self.merger.as_deref().map(Merger::mean_merge_wait_us)
     }
 
-    pub(crate) fn statuses(&self) -> Vec<LaneStatus> {
-        self.merger.as_deref().map(Merger::statuses).unwrap_or_default()
+    pub(crate) fn lane_statuses(&self) -> Vec<LaneStatus> {
+        self.merger.as_deref().map(Merger::lane_statuses).unwrap_or_default()
     }
 }
 
-/// The merge of a group's lanes, on the replica that has the state.
+/// Merges a multi-leader group's Raft logs (lanes) into one order, on the replica that has the state machine.
 #[derive(Debug)]
 pub(crate) struct Merger {
     pub merge: Merge,
-    /// How many merged entries the newest durable snapshot covers.
+    /// The last index that the newest durable snapshot covers, in the merged order of the group's logs.
     pub snapshot_index: Index,
-    /// The newest durable snapshot's position in each lane; `None` if it was taken when the group had one lane.
+    /// The newest durable snapshot's position in each of the group's Raft logs; `None` if there was only one log then.
     pub snapshot_positions: Option<Cut>,
-    /// Whether the newest durable snapshot has not been reported to the lanes yet.
+    /// Whether the group's extra Raft logs have yet to be told of the newest durable snapshot, which lets them compact.
     pub has_new_snapshot: bool,
     /// Whether the state machine was replaced since entries were last requested from the lanes.
     pub was_state_replaced: bool,
-    /// The applied index and the last timestamp of the group's own log, at the last merge.
+    /// The applied index and last timestamp of the group's first log when the logs were last merged, to detect changes.
     pub last_log_position: (Index, WallTime),
     /// The moving average, with weight 1/16, of how long entries waited for other lanes, in sixteenths of a microsecond.
-    pub mean_wait: u64,
-    /// Whether the last merge ran out of time with too many commands left. A merge that waits for a lane is never
-    /// saturated, because it needs more appends to continue.
-    pub is_saturated: bool,
+    pub scaled_mean_wait: u64,
+    /// Whether applying the merged logs last ran out of time with too many commands left. Never set while waiting for
+    /// one of the logs, because progress then needs more appends.
+    pub is_apply_backlogged: bool,
 }
 
-/// The pending messages and work between this core's lanes and the replicas that merge them.
+/// A core's work queues for multi-leader groups, which merge several Raft logs (lanes) into one state machine.
 #[derive(Debug, Default)]
 pub(crate) struct MergeQueues {
-    /// The receiving ends of the secondary lanes, for each group whose state machine is on this core.
-    pub receivers: VecMap<GroupId, Readers>,
-    /// Groups for which some lane has something new to merge.
-    pub due_groups: VecSet<GroupId>,
-    /// The positions of the lanes here that have something to report to their state machines.
+    /// For each multi-leader group with its state machine on this core: the receivers of its extra Raft logs' entries.
+    pub lane_readers: VecMap<GroupId, Readers>,
+    /// The multi-leader groups that have new input from one of their logs, and so need to merge their logs again.
+    pub groups_to_merge: VecSet<GroupId>,
+    /// The replica indices of the secondary lanes that have entries or status to send to their group's state machine.
     pub lanes_to_flush: VecSet<usize>,
-    /// Messages from state machines on this core to lanes on this core, until they are delivered.
+    /// The undelivered messages from state machines to their groups' extra Raft logs, where both are on this core.
     pub local_messages: VecDeque<(GroupId, ToLane)>,
     /// The groups whose lanes (additional Raft logs) wait for a durable snapshot of the state machine.
     pub snapshot_requests: VecSet<GroupId>,
 }
 
 impl MergeQueues {
-    /// Whether any lane or merge has work to do immediately.
-    pub(crate) fn is_due(&self) -> bool {
-        !(self.due_groups.is_empty()
+    /// Whether any multi-leader group has entries to merge, or messages to pass between its logs and its state machine.
+    pub(crate) fn has_pending_work(&self) -> bool {
+        !(self.groups_to_merge.is_empty()
             && self.lanes_to_flush.is_empty()
             && self.local_messages.is_empty())
     }
@@ -125,7 +127,7 @@ impl MergeQueues {
     /// Whether no request waits for a lane's entry or read index.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.local_messages.is_empty()
-            && self.receivers.values().flat_map(VecMap::values).all(LaneReader::is_quiescent)
+            && self.lane_readers.values().flat_map(VecMap::values).all(LaneReader::is_quiescent)
     }
 
     /// Marks the lane replica at index `i` as possibly having entries or status to send to its state machine.
@@ -133,20 +135,20 @@ impl MergeQueues {
         self.lanes_to_flush.insert(i);
     }
 
-    /// Schedules a merge of `group`, after a change that its lanes do not report.
+    /// Schedules merging the Raft logs of a multi-leader `group`, after a change that those logs do not signal.
     pub(crate) fn schedule_merge(&mut self, group: GroupId) {
-        if self.receivers.contains_key(&group) {
-            self.due_groups.insert(group);
+        if self.lane_readers.contains_key(&group) {
+            self.groups_to_merge.insert(group);
         }
     }
 
     pub(crate) fn receiver_for(&mut self, lane: GroupId) -> &mut LaneReader {
-        self.receivers.entry(lane.base()).or_default().entry(lane).or_default()
+        self.lane_readers.entry(lane.base()).or_default().entry(lane).or_default()
     }
 
-    /// Drops the receiving end of a lane that has left this node.
-    pub(crate) fn forget(&mut self, lane: GroupId) {
-        if let Some(readers) = self.receivers.get_mut(&lane.base()) {
+    /// Drops the receiver for the entries of `lane`, an extra Raft log whose replica was removed from this node.
+    pub(crate) fn remove_lane_reader(&mut self, lane: GroupId) {
+        if let Some(readers) = self.lane_readers.get_mut(&lane.base()) {
             readers.remove(&lane);
         }
     }
@@ -154,17 +156,19 @@ impl MergeQueues {
     /// Whether every secondary lane of `group` has reported that its local replica receives all entries.
     pub(crate) fn all_lanes_get_entries(&self, lanes: &LaneState, group: GroupId) -> bool {
         let Some(merger) = &lanes.merger else { return true };
-        let readers = self.receivers.get(&group);
+        let readers = self.lane_readers.get(&group);
         let receives_all = |lane| {
-            readers.and_then(|it| it.get(&lane)).is_some_and(|it| it.report.receives_all_entries)
+            readers
+                .and_then(|it| it.get(&lane))
+                .is_some_and(|it| it.last_report.receives_all_entries)
         };
         merger.merge.views().all(|view| view.lane == group || receives_all(view.lane))
     }
 }
 
 impl Merger {
-    /// Creates a merge that resumes from a durable snapshot at the lane positions `cut`.
-    pub(crate) fn restored(cut: Cut) -> Self {
+    /// Resumes merging a group's Raft logs from a durable snapshot, whose position in each log is `cut`.
+    pub(crate) fn from_snapshot(cut: Cut) -> Self {
         let (covered, snapshot_positions) = (cut.index, Some(cut.clone()));
         Self { snapshot_positions, ..Self::new(cut, covered) }
     }
@@ -177,32 +181,32 @@ impl Merger {
             has_new_snapshot: false,
             was_state_replaced: true,
             last_log_position: Default::default(),
-            mean_wait: 0,
-            is_saturated: false,
+            scaled_mean_wait: 0,
+            is_apply_backlogged: false,
         }
     }
 
-    /// Restarts the merge at the per-lane log positions `cut`, after a snapshot has replaced the state.
+    /// Restarts merging the group's Raft logs at the positions `cut`, after a snapshot has replaced the state machine.
     pub(crate) fn restart_from_snapshot(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
             (self.snapshot_index, self.snapshot_positions, self.was_state_replaced) =
                 (cut.index, Some(cut), true);
         } else {
-            *self = Self::restored(cut);
+            *self = Self::from_snapshot(cut);
         }
     }
 
-    /// Whether a state at the lane positions `cut` is older than the snapshot that the logs continue from.
+    /// Whether a snapshot taken at the log positions `cut` is older than the one that the group's logs start from.
     pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
         cut.is_none_or(|cut| cut.index < self.snapshot_index)
     }
 
-    /// How long entries have lately waited for other lanes, in µs.
-    const fn wait_us(&self) -> u64 {
-        self.mean_wait / 16
+    /// Returns the recent mean time, in µs, that committed entries waited for the group's other logs to catch up.
+    const fn mean_merge_wait_us(&self) -> u64 {
+        self.scaled_mean_wait / 16
     }
 
-    fn statuses(&self) -> Vec<LaneStatus> {
+    fn lane_statuses(&self) -> Vec<LaneStatus> {
         let status = |view: LaneView| LaneStatus {
             lane: view.lane,
             // The reactor fills in the lane's leader later, because only it sees all replicas.
@@ -219,8 +223,8 @@ impl Merger {
         self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
     }
 
-    /// The payload of the entry that is merged next, if it has commands.
-    pub(crate) fn next_commands(&self) -> Option<&[u8]> {
+    /// Returns the payload of the next entry in the merged order of the group's logs, if it contains commands.
+    pub(crate) fn next_command_payload(&self) -> Option<&[u8]> {
         let Content::Commands(payload) = &self.merge.peek()?.content else { return None };
         Some(payload)
     }
@@ -250,7 +254,7 @@ pub(crate) fn to_merge_entry(entry: &raft::Entry) -> Entry {
     Entry { index, term, timestamp, content }
 }
 
-/// The lane that an entry adds to the merge, if its payload is an `AddLane` order.
+/// Returns the ID of the Raft log that an entry adds to its group, if the payload is an `AddLane` control command.
 pub(crate) fn parse_added_lane(payload: &[u8]) -> Option<GroupId> {
     let frame = scan_trusted(payload)?;
     // `AddLane` is always alone in its entry. Check that first, because other control commands are slow to parse.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Micros, Slot, Time};
 
-/// The bytes that may be sent per second whatever the delay.
+/// The guaranteed send rate for slot chunks, in bytes per second, however congested the link is.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
 
 /// The maximum bytes in flight when chunks are sent at the guaranteed minimum rate.
@@ -20,8 +20,8 @@ const MIN_RATE_WINDOW_BYTES: u64 = 384 << 10;
 /// The time after which an unacknowledged chunk counts as lost, so that a failed destination blocks no other.
 const CHUNK_LOSS_TIMEOUT: Micros = Micros::from_secs(1);
 
-/// For how long unused credit of the minimum rate accumulates, since timers are coarse and turns may be long.
-const CREDIT_TIME_MAX: Micros = Micros::from_millis(20);
+/// How long the rate limiter saves up unused send budget, since timers are coarse and event-loop turns may be long.
+const RATE_BURST_TIME_MAX: Micros = Micros::from_millis(20);
 
 /// The queueing delay that a slot move may cause, in addition to half of the fastest round trip.
 const QUEUE_DELAY_MAX: Micros = Micros::from_millis(2);
@@ -40,13 +40,13 @@ pub(super) struct CongestionWindow {
     chunks_in_flight: BTreeMap<Slot, (u64, Option<Time>)>,
     /// The sum of the bytes in `chunks_in_flight`.
     in_flight: u64,
-    /// The bytes that may be in flight without counting against the minimum rate.
+    /// The congestion window: the bytes that may be in flight. Beyond it, chunks are sent only at the minimum rate.
     size: u64,
     /// When the window was last halved. Chunks that were in flight then do not halve it again.
     halved_at: Time,
-    /// The fastest round trip to each new owner.
+    /// The shortest round-trip time measured to each group that slots are being sent to.
     min_round_trips: BTreeMap<GroupId, Micros>,
-    /// When the minimum rate allows the next chunk.
+    /// The earliest time at which the next chunk may be sent while the congestion window is full.
     next_send_at: Time,
 }
 
@@ -54,7 +54,7 @@ impl CongestionWindow {
     /// Returns the time until which no slot chunk may be sent, unless an acknowledgement arrives first.
     pub(super) fn blocked_until(&self, now: Time) -> Option<Time> {
         if self.in_flight >= self.size.max(MIN_RATE_WINDOW_BYTES) {
-            return Some(now + CREDIT_TIME_MAX);
+            return Some(now + RATE_BURST_TIME_MAX);
         }
         (self.in_flight >= self.size && now < self.next_send_at).then_some(self.next_send_at)
     }
@@ -71,7 +71,7 @@ impl CongestionWindow {
             return;
         }
         if self.in_flight >= self.size {
-            let saved_since = Time(now.0.saturating_sub(CREDIT_TIME_MAX.0));
+            let saved_since = Time(now.0.saturating_sub(RATE_BURST_TIME_MAX.0));
             self.next_send_at = self.next_send_at.max(saved_since)
                 + Micros(bytes * 1_000_000 / BYTES_PER_SECOND_MIN);
         }
@@ -100,7 +100,7 @@ impl CongestionWindow {
     }
 
     /// Stops tracking the chunks that have timed out, or whose slots are no longer migrating.
-    pub(super) fn retain(&mut self, now: Time, moves: impl Fn(&Slot) -> bool) {
+    pub(super) fn drop_stale_chunks(&mut self, now: Time, moves: impl Fn(&Slot) -> bool) {
         self.chunks_in_flight.retain(|slot, (_, at)| {
             moves(slot) && at.is_none_or(|at| now < at + CHUNK_LOSS_TIMEOUT)
         });
@@ -125,12 +125,12 @@ impl SmallChunkCounter {
         self.0 = if bytes <= SMALL_CHUNK_BYTES { self.0 + 1 } else { self.0 / 2 };
     }
 
-    /// Falls back to the limit for large slots, because a chunk is overdue. Many slots in flight would swamp a slow core.
+    /// Drops to the lowest limit on concurrent slot moves, because a chunk is overdue and more would swamp a slow core.
     pub(super) const fn reset(&mut self) {
         self.0 = 0;
     }
 
-    /// How many slots may move at a time, between the limits for large and for small ones.
+    /// Returns how many slots may migrate at once: the count of small chunks, clamped to `large..=small`.
     pub(super) fn slots_max(&self, (large, small): (usize, usize)) -> usize {
         self.0.clamp(large, small)
     }

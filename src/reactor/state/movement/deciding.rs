@@ -14,22 +14,22 @@ use super::fetch::RECHECK_DELAY;
 use super::gaining::{SlotImporter, send_handover_results};
 use super::slot_moves::SlotMove;
 use super::state::{HandoverStatus, runs_of};
-use super::view::View;
+use super::view::MoveInputs;
 
-/// The pauses between the attempts to begin an epoch.
+/// The backoff between a leader's attempts to move its group to a newer shard map epoch.
 const EPOCH_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
 impl MigrationState {
     /// Takes the next steps in moving the group's slots, and returns their effects.
     pub(crate) fn step(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         map: &ShardMap,
         is_halted: bool,
         now: Time,
     ) -> MoveEffects {
         let (newest, mut effects) = (map.epoch, MoveEffects::default());
-        self.seen_changes = view.slots.change_count();
+        self.last_change_count = view.slots.change_count();
         if is_halted {
             (self.importer, self.exporter) = (SlotImporter::default(), SlotExporter::default());
             self.halt_reporter.step(view, now, &mut effects);
@@ -38,7 +38,7 @@ impl MigrationState {
         self.importer.step(view, now, &mut effects);
         self.exporter.step(view, now, &mut effects);
         if view.skips_epochs() {
-            self.offers.step(view, map, &self.exporter, now, &mut effects);
+            self.slot_offers.step(view, map, &self.exporter, now, &mut effects);
         }
         if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_epoch_done()) {
             self.advance(view, map, now, &mut effects);
@@ -50,20 +50,21 @@ impl MigrationState {
     /// Handles a message from the leader of another group, or of group 0, and returns its effects.
     pub(crate) fn handle_message(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         message: Message<'_>,
         is_halted: bool,
         now: Time,
     ) -> MoveEffects {
         let mut effects = MoveEffects::default();
         match message {
-            Message::Census { round } => view.inventory_requested(round, &mut effects),
+            Message::Census { round } => view.answer_inventory_query(round, &mut effects),
             Message::Award(assignment) => view.accept_assignment(assignment, &mut effects),
-            // A halted group ignores migration messages, because it might contradict an answer that it gave and then lost.
+            // While slot moves are halted by a forced recovery, ignore migration messages: the group might contradict
+            // an earlier answer that it has lost.
             _ if is_halted => {}
             Message::Transition { epoch, gained_slots, lost_slots } => {
                 let may_begin = view.slots.may_begin_epoch(epoch) && view.slots.is_epoch_done();
-                if may_begin && !view.has_pending_control && !view.skips_epochs() {
+                if may_begin && !view.has_pending_control_entry && !view.skips_epochs() {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
@@ -111,20 +112,26 @@ impl MigrationState {
     }
 
     /// Tries to advance the group to a later shard map epoch, retrying with backoff.
-    fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, effects: &mut MoveEffects) {
+    fn advance(
+        &mut self,
+        view: MoveInputs<'_>,
+        map: &ShardMap,
+        now: Time,
+        effects: &mut MoveEffects,
+    ) {
         let current = view.slots.epoch();
-        let tried = self.epoch_attempt.filter(|&(epoch, ..)| epoch == current);
+        let tried = self.next_epoch_retry.filter(|&(epoch, ..)| epoch == current);
         let retry_at = tried.map(|(_, at, _)| at);
         if let Some(retry_at) = retry_at.filter(|&retry_at| now < retry_at) {
-            return effects.wake(retry_at);
+            return effects.schedule_step(retry_at);
         }
-        effects.wake(now + RECHECK_DELAY);
+        effects.schedule_step(now + RECHECK_DELAY);
         // Adopting a map need not wait for entries in flight, because slot chunks may be in flight continuously.
-        if view.has_pending_control && (retry_at.is_some() || !view.skips_epochs()) {
+        if view.has_pending_control_entry && (retry_at.is_some() || !view.skips_epochs()) {
             return;
         }
         let count = tried.map_or(0, |(.., count)| count);
-        self.epoch_attempt =
+        self.next_epoch_retry =
             Some((current, now + EPOCH_BACKOFF.after(count), count.saturating_add(1)));
         if !view.skips_epochs() {
             view.begin_next_epoch(map, retry_at.is_some(), effects);
@@ -134,12 +141,12 @@ impl MigrationState {
     }
 }
 
-impl View<'_> {
-    /// Begins the first epoch if its map is known here. Otherwise asks the shard master which slots
-    /// the next epoch moves.
+impl MoveInputs<'_> {
+    /// Proposes to adopt the initial shard map if it is known here. Otherwise asks the shard master which slots the
+    /// group gains and loses in the next map.
     fn begin_next_epoch(self, map: &ShardMap, is_retry: bool, effects: &mut MoveEffects) {
         let Some(info) = map.group(self.group) else { return };
-        let (group, has_begun) = (self.group, self.slots.has_first_epoch());
+        let (group, has_begun) = (self.group, self.slots.has_adopted_map());
         let epoch = if has_begun { self.slots.epoch() + 1 } else { info.born };
         if !has_begun && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
             let (gained_slots, lost_slots) = (initial_slots(map, group), Vec::new());

@@ -40,11 +40,11 @@ impl MoveEffects {
     }
 
     pub(super) fn propose(&mut self, order: &Order<'_>) {
-        self.propose_with(order, false);
+        self.queue_control(order, false);
     }
 
     /// Queues a control command for the group's log. If `uses_reserve`, it is logged even on a full disk.
-    pub(super) fn propose_with(&mut self, order: &Order<'_>, uses_reserve: bool) {
+    pub(super) fn queue_control(&mut self, order: &Order<'_>, uses_reserve: bool) {
         self.control_frames.push((AlignedBuf::copy_of(&order.to_frame()), uses_reserve));
     }
 
@@ -55,7 +55,7 @@ impl MoveEffects {
     }
 
     /// Schedules the leader's next slot migration step no later than `at`.
-    pub(super) fn wake(&mut self, at: Time) {
+    pub(super) fn schedule_step(&mut self, at: Time) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 

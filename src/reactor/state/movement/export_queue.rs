@@ -18,10 +18,10 @@ use sunstar_base::{GroupId, Micros, Slot, Time};
 /// How long export capacity stays reserved for a queued slot after it is granted.
 const RESERVATION_TTL: Micros = Micros::from_secs(1);
 
-/// How long a slot's grant stays valid. Over a slow path its request would otherwise always arrive too late.
+/// How long a destination's permission to fetch a queued slot lasts. It must outlast a round trip on a slow path.
 const GRANT_TTL: Micros = Micros::from_secs(5);
 
-/// A destination is granted exports once this many of its slots, or all of them, can start together.
+/// A queued destination group may start fetching once this many of its slots, or all, can be exported together.
 const GRANT_SLOTS_MIN: usize = 32;
 
 /// The slots that wait to be exported, and those that have been granted an export.
@@ -30,14 +30,14 @@ pub(super) struct ExportQueue {
     /// The keys of `waiting`, in the order of their first requests.
     order: VecDeque<GroupId>,
     waiting: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// When each queued slot was granted an export that its destination has not used yet.
-    granted: BTreeMap<Slot, Time>,
+    /// The slots that their destination may now fetch but has not requested yet, each with the time of its grant.
+    granted_at: BTreeMap<Slot, Time>,
 }
 
 impl ExportQueue {
     /// Returns whether a requested slot may be exported now, given capacity for `free` exports. Otherwise queues it.
     pub(super) fn admit(&mut self, taker: GroupId, slot: Slot, free: usize, now: Time) -> bool {
-        if self.granted.remove(&slot).is_some()
+        if self.granted_at.remove(&slot).is_some()
             || self.order.is_empty() && free > self.reserved_count(now)
         {
             return true;
@@ -50,9 +50,10 @@ impl ExportQueue {
         false
     }
 
-    /// Grants exports to the first queued destination if `free` suffices. Returns that group and its slots, ascending.
+    /// Lets the first queued destination group fetch its slots, if `free` concurrent exports are enough. Returns that
+    /// group and its slots, ascending.
     pub(super) fn grant(&mut self, free: usize, now: Time) -> Option<(GroupId, Vec<Slot>)> {
-        self.granted.retain(|_, at| now < *at + GRANT_TTL);
+        self.granted_at.retain(|_, at| now < *at + GRANT_TTL);
         let (&destination, free) =
             (self.order.front()?, free.saturating_sub(self.reserved_count(now)));
         let waiting = self.waiting.get_mut(&destination).expect("a queued owner has slots");
@@ -64,7 +65,7 @@ impl ExportQueue {
             self.waiting.remove(&destination);
             self.order.pop_front();
         }
-        self.granted.extend(slots.iter().map(|&slot| (slot, now)));
+        self.granted_at.extend(slots.iter().map(|&slot| (slot, now)));
         Some((destination, slots))
     }
 
@@ -72,14 +73,14 @@ impl ExportQueue {
         !self.order.is_empty()
     }
 
-    /// Whether a slot is queued or has a recent grant.
+    /// Whether `slot` waits for its turn to be exported to `destination`, or was recently given its turn.
     pub(super) fn contains(&self, destination: GroupId, slot: Slot, now: Time) -> bool {
         self.waiting.get(&destination).is_some_and(|slots| slots.contains(&slot))
-            || self.granted.get(&slot).is_some_and(|&at| now < at + RESERVATION_TTL)
+            || self.granted_at.get(&slot).is_some_and(|&at| now < at + RESERVATION_TTL)
     }
 
     fn reserved_count(&self, now: Time) -> usize {
-        self.granted.values().filter(|&&at| now < at + RESERVATION_TTL).count()
+        self.granted_at.values().filter(|&&at| now < at + RESERVATION_TTL).count()
     }
 }
 

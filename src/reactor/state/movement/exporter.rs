@@ -34,9 +34,9 @@ use super::frozen::FrozenSlots;
 use super::import_budget::INITIAL_RESERVATION_MAX;
 use super::slot_moves::SlotMove;
 use super::state::{runs_of, slots_of};
-use super::view::{MoveResources, View};
+use super::view::{MoveInputs, MoveResources};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::image_cost::{Cost, IDLE_TIMEOUT, ImageUse};
+use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
 
 /// The maximum number of copy rounds before a slot is frozen, however much is left to send. Otherwise the export of a
 /// slot that is written faster than it is sent would never end.
@@ -49,7 +49,7 @@ const EXPORTS_MAX: (usize, usize) = (64, 512);
 const EXPORT_TTL: Micros = Micros::from_secs(5);
 
 /// How long an export that waits for its destination still counts against `EXPORTS_MAX`.
-const IDLE_AFTER: Micros = Micros::from_secs(1);
+const EXPORT_IDLE_AFTER: Micros = Micros::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct SlotExporter {
@@ -57,9 +57,9 @@ pub(crate) struct SlotExporter {
     send_window: CongestionWindow,
     small_chunk_counter: SmallChunkCounter,
     queue: ExportQueue,
-    /// The epoch in which the slots in `queue` were requested.
+    /// The shard map epoch in which the slots in `queue` were requested.
     queue_epoch: u64,
-    frozen: FrozenSlots,
+    frozen_slots: FrozenSlots,
     /// The slots whose exports were once dropped for using too much memory.
     aborted_slots: BTreeSet<Slot>,
 }
@@ -69,7 +69,7 @@ struct Export {
     destination: GroupId,
     /// The index in the destination's log that identifies the import attempt.
     import_id: Index,
-    /// The index of the freeze under which the slot was exported, if any. A thaw invalidates the export's final chunk.
+    /// The log index at which the exported slot was frozen, if it was. Unfreezing it invalidates the final chunk.
     freeze_index: Option<Index>,
     /// The current copy round: the slot's content, or its changes since the last round. `None` before the first chunk.
     round: Option<CopyRound>,
@@ -82,7 +82,7 @@ struct Export {
     /// When the command to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
     /// When a chunk was last requested.
-    used_at: Time,
+    last_requested_at: Time,
     /// When a chunk was sent last.
     sent_at: Time,
     /// The bytes retained only by this export and no longer by the live state machine, at the last measurement.
@@ -93,7 +93,7 @@ struct Export {
 #[derive(Clone, Copy)]
 struct CapacityNeeded {
     bytes: u64,
-    /// Whether the next round is to be the last, with the slot frozen.
+    /// Whether the next copy pass over the slot is the final one, for which the slot is frozen (no longer served).
     freezes_slot: bool,
 }
 
@@ -132,18 +132,18 @@ pub(super) struct ChunkRequest {
 
 impl SlotExporter {
     /// Sends delayed chunks, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
-    pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn step(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
         self.exports.retain(|slot, export| {
-            export.is_current(view, *slot) && now < export.used_at + EXPORT_TTL
+            export.is_still_needed(view, *slot) && now < export.last_requested_at + EXPORT_TTL
         });
-        self.send_window.retain(now, |slot| self.exports.contains_key(slot));
+        self.send_window.drop_stale_chunks(now, |slot| self.exports.contains_key(slot));
         let waiting = self.exports.iter().filter(|(_, export)| export.requested_chunk.is_some());
         let oldest_first: BTreeSet<_> = waiting.map(|(slot, it)| (it.sent_at, *slot)).collect();
         for (_, slot) in oldest_first {
             self.on_pull(view, slot, now, effects);
         }
-        if let Some(oldest) = self.exports.values().map(|export| export.used_at).min() {
-            effects.wake(oldest + EXPORT_TTL);
+        if let Some(oldest) = self.exports.values().map(|export| export.last_requested_at).min() {
+            effects.schedule_step(oldest + EXPORT_TTL);
         }
         self.admit_queued(view, now, effects);
         if is_planted(PlantedBug::DropsBeforeTaken) {
@@ -151,19 +151,19 @@ impl SlotExporter {
             let slots = runs_of(moving.filter_map(|(it, _)| Some((it, view.slots.target_of(it)?))));
             return self.handle_slots_taken(view, view.slots.epoch(), &slots, now, effects);
         }
-        self.frozen.step(view, now, effects);
+        self.frozen_slots.step(view, now, effects);
     }
 
     /// Handles a request of the destination group's leader for a chunk.
     pub(super) fn handle_pull(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         destination: SlotMove,
         ChunkRequest { slot, transfer: import_id, chunk: next, quota }: ChunkRequest,
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let Some(handover) = handover_of(view, slot) else { return };
+        let Some(handover) = outgoing_move_of(view, slot) else { return };
         let is_served = view.machine.slot_state(slot) == SlotState::Served;
         // Export a slot that is still served only if both groups are in the same epoch, so no stale map freezes it.
         let agrees = if is_served {
@@ -176,14 +176,14 @@ impl SlotExporter {
         }
         let reserved_bytes = if quota == 0 { u64::MAX } else { quota };
         // A delayed request from an earlier import attempt must not cancel the current export.
-        let is_outdated = |it: &Export| it.import_id < import_id || !it.is_current(view, slot);
+        let is_outdated = |it: &Export| it.import_id < import_id || !it.is_still_needed(view, slot);
         if self.exports.get(&slot).is_some_and(is_outdated) {
             self.exports.remove(&slot);
         }
         if is_served && next == 0 && !self.exports.contains_key(&slot) {
-            let free = self.available_exports(now);
+            let free = self.free_export_capacity(now);
             if !self.current_queue(view).admit(destination.group, slot, free, now) {
-                effects.wake(now + RECHECK_DELAY);
+                effects.schedule_step(now + RECHECK_DELAY);
                 return effects
                     .send(destination.group, &Message::SlotQueued { epoch: handover.epoch, slot });
             }
@@ -194,7 +194,7 @@ impl SlotExporter {
                 if export.round.as_ref().is_some_and(|round| round.next_chunk.sequence() == next) {
                     self.send_window.record_ack(now, slot, destination.group);
                 }
-                (export.requested_chunk, export.reserved_bytes, export.used_at) =
+                (export.requested_chunk, export.reserved_bytes, export.last_requested_at) =
                     (Some(next), reserved_bytes, now);
             }
             None if next > 0 => return Self::send_unknown_transfer(view, slot, import_id, effects),
@@ -208,14 +208,14 @@ impl SlotExporter {
                     reserved_bytes,
                     needed_capacity: None,
                     freeze_asked_at: None,
-                    used_at: now,
+                    last_requested_at: now,
                     sent_at: now,
                     retained_bytes: 0,
                 };
                 self.exports.insert(slot, export);
             }
         }
-        effects.wake(now + EXPORT_TTL);
+        effects.schedule_step(now + EXPORT_TTL);
         self.on_pull(view, slot, now, effects);
     }
 
@@ -224,13 +224,18 @@ impl SlotExporter {
     }
 
     /// Adds to `costs` the memory held by the exports of slots that are still written to.
-    pub(crate) fn add_costs(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
+    pub(crate) fn add_memory_costs(
+        &mut self,
+        now: Time,
+        machine: &Machine,
+        costs: &mut Vec<ImageCost>,
+    ) {
         for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze_index.is_none()) {
             let Some(round) = &export.round else { continue };
             if !machine.is_suspended() {
                 export.retained_bytes = round.previous_cursor.retained_bytes(machine);
             }
-            costs.push(Cost {
+            costs.push(ImageCost {
                 group: machine.group(),
                 used_for: ImageUse::Move(slot),
                 bytes: export.retained_bytes,
@@ -250,7 +255,7 @@ impl SlotExporter {
     /// Proposes to drop frozen slots that their new owner now serves.
     pub(super) fn handle_slots_taken(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         epoch: u64,
         slots: &[SlotRun],
         now: Time,
@@ -266,27 +271,28 @@ impl SlotExporter {
 
     /// Proposes to thaw frozen slots that their new owner has refused for good.
     pub(super) fn handle_slots_refused(
-        view: View<'_>,
+        view: MoveInputs<'_>,
         epoch: u64,
         slots: &[SlotRun],
         effects: &mut MoveEffects,
     ) {
         if view.skips_epochs() && !is_planted(PlantedBug::NeverThaws) {
             for (slot, freeze_index) in slots_frozen_in(view, epoch, slots) {
-                effects.propose_with(&Order::Thaw { slot, freeze_index }, true);
+                effects.queue_control(&Order::Thaw { slot, freeze_index }, true);
             }
         }
     }
 
-    fn on_pull(&mut self, view: View<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
+    fn on_pull(&mut self, view: MoveInputs<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
-        let SlotMove { group, epoch } = handover_of(view, slot).expect("its export is current");
+        let SlotMove { group, epoch } =
+            outgoing_move_of(view, slot).expect("its export is current");
         export.freeze_index = freeze_index_of(view, slot);
         let (transfer, is_served) = (export.import_id, export.freeze_index.is_none());
         if view.resources.has_image_pressure {
             self.send_window.reset_rate_limit(now);
         } else if is_served && let Some(until) = self.send_window.blocked_until(now) {
-            return effects.wake(until);
+            return effects.schedule_step(until);
         }
         let round = export.round.as_ref();
         let is_new =
@@ -305,11 +311,13 @@ impl SlotExporter {
             ExportStep::NeedsFreeze(bytes) => {
                 self.send_window.reserve(now, slot, bytes.min(view.resources.chunk_bytes as u64));
                 let retry_at = export.freeze_asked_at.map(|asked_at| asked_at + RECHECK_DELAY);
-                if retry_at.is_none_or(|retry_at| now >= retry_at && !view.has_pending_control) {
+                if retry_at
+                    .is_none_or(|retry_at| now >= retry_at && !view.has_pending_control_entry)
+                {
                     export.freeze_asked_at = Some(now);
                     effects.propose(&Order::Freeze { epoch, slot });
                 }
-                return effects.wake(now + RECHECK_DELAY);
+                return effects.schedule_step(now + RECHECK_DELAY);
             }
             ExportStep::NeedsCapacity(bytes) => {
                 effects.send(group, &Message::RoomWanted { epoch, slot, transfer, bytes });
@@ -323,9 +331,9 @@ impl SlotExporter {
         export.requested_chunk = None;
     }
 
-    /// Sends an offer to each queued destination whose slots can now be exported.
-    fn admit_queued(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
-        let (epoch, group, free) = (view.slots.epoch(), view.group, self.available_exports(now));
+    /// Notifies each queued destination group whose slots can now be exported, so that it requests them.
+    fn admit_queued(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
+        let (epoch, group, free) = (view.slots.epoch(), view.group, self.free_export_capacity(now));
         while let Some((destination, slots)) = self.current_queue(view).grant(free, now) {
             let served = slots.into_iter().filter(|&it| view.machine.served_slots().contains(it));
             let slots = runs_of(served.map(|slot| (slot, group)));
@@ -333,12 +341,12 @@ impl SlotExporter {
         }
         if self.queue.has_waiting() {
             // Check again later, because idle exports stop counting against the limit as time passes.
-            effects.wake(now + RECHECK_DELAY);
+            effects.schedule_step(now + RECHECK_DELAY);
         }
     }
 
     /// Returns the export queue, cleared if the epoch has changed, since the slots may then have other destinations.
-    fn current_queue(&mut self, view: View<'_>) -> &mut ExportQueue {
+    fn current_queue(&mut self, view: MoveInputs<'_>) -> &mut ExportQueue {
         if std::mem::replace(&mut self.queue_epoch, view.slots.epoch()) != view.slots.epoch() {
             self.queue = ExportQueue::default();
         }
@@ -346,35 +354,36 @@ impl SlotExporter {
     }
 
     /// Returns how many more exports may start. Idle ones do not count, so a failed or full destination blocks no other.
-    fn available_exports(&self, now: Time) -> usize {
+    fn free_export_capacity(&self, now: Time) -> usize {
         let is_active =
-            |it: &&Export| it.requested_chunk.is_some() || now < it.sent_at + IDLE_AFTER;
+            |it: &&Export| it.requested_chunk.is_some() || now < it.sent_at + EXPORT_IDLE_AFTER;
         let active = self.exports.values().filter(is_active).count();
         self.small_chunk_counter.slots_max(EXPORTS_MAX).saturating_sub(active)
     }
 
     /// Whether the group `destination` is fetching `slot` or is queued for it, so that it needs no offer.
     pub(super) fn is_requested(&self, destination: GroupId, slot: Slot, now: Time) -> bool {
-        let is_active =
-            |it: &Export| it.destination == destination && now < it.used_at + IDLE_AFTER;
+        let is_active = |it: &Export| {
+            it.destination == destination && now < it.last_requested_at + EXPORT_IDLE_AFTER
+        };
         self.exports.get(&slot).is_some_and(is_active)
             || self.queue.contains(destination, slot, now)
     }
 
     fn send_unknown_transfer(
-        view: View<'_>,
+        view: MoveInputs<'_>,
         slot: Slot,
         transfer_id: Index,
         effects: &mut MoveEffects,
     ) {
-        if let Some(SlotMove { group, epoch }) = handover_of(view, slot) {
+        if let Some(SlotMove { group, epoch }) = outgoing_move_of(view, slot) {
             effects.send(group, &Message::ArrivalUnknown { epoch, slot, transfer_id });
         }
     }
 }
 
-/// The index that identifies the slot's freeze, if it is frozen.
-fn freeze_index_of(view: View<'_>, slot: Slot) -> Option<Index> {
+/// Returns the log index at which the slot was frozen for handover; `None` if it is not frozen.
+fn freeze_index_of(view: MoveInputs<'_>, slot: Slot) -> Option<Index> {
     match view.machine.slot_state(slot) {
         SlotState::Frozen { log_index } => Some(log_index),
         _ => None,
@@ -382,35 +391,35 @@ fn freeze_index_of(view: View<'_>, slot: Slot) -> Option<Index> {
 }
 
 /// Returns the destination group and freeze epoch of a slot that is frozen or is leaving.
-fn handover_of(view: View<'_>, slot: Slot) -> Option<SlotMove> {
+fn outgoing_move_of(view: MoveInputs<'_>, slot: Slot) -> Option<SlotMove> {
     let leaves =
         view.slots.leaving_slots().contains(&slot) || freeze_index_of(view, slot).is_some();
-    view.slots.handover_of(slot).filter(|_| leaves)
+    view.slots.outgoing_move_of(slot).filter(|_| leaves)
 }
 
-/// Returns those of `slots` that were frozen in `epoch` for the given destinations, with each freeze's log index.
+/// Returns the `slots` frozen for handover to their destinations in map `epoch`, with each freeze's log index.
 fn slots_frozen_in(
-    view: View<'_>,
+    view: MoveInputs<'_>,
     epoch: u64,
     slots: &[SlotRun],
 ) -> impl Iterator<Item = (Slot, Index)> {
     slots.iter().flat_map(move |run| {
         let expected = Some(SlotMove { group: run.group, epoch });
         let slots = slots_of(std::slice::from_ref(run));
-        let slots = slots.filter(move |&slot| view.slots.handover_of(slot) == expected);
+        let slots = slots.filter(move |&slot| view.slots.outgoing_move_of(slot) == expected);
         slots.filter_map(move |slot| Some((slot, freeze_index_of(view, slot)?)))
     })
 }
 
 impl Export {
-    /// Whether the slot is still moving to this export's destination, and was not thawed.
-    fn is_current(&self, view: View<'_>, slot: Slot) -> bool {
-        handover_of(view, slot).is_some_and(|it| it.group == self.destination)
+    /// Whether the slot is still migrating to this export's destination, and has not been unfrozen meanwhile.
+    fn is_still_needed(&self, view: MoveInputs<'_>, slot: Slot) -> bool {
+        outgoing_move_of(view, slot).is_some_and(|it| it.group == self.destination)
             && self.freeze_index.is_none_or(|freeze| freeze_index_of(view, slot) == Some(freeze))
     }
 
     /// Returns the requested chunk, or what must happen before it can be sent.
-    fn next_response(&mut self, view: View<'_>, slot: Slot) -> ExportStep {
+    fn next_response(&mut self, view: MoveInputs<'_>, slot: Slot) -> ExportStep {
         let Some(wanted) = self.requested_chunk else { return ExportStep::NothingToSend };
         let MoveResources { chunk_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
@@ -429,16 +438,16 @@ impl Export {
         } else if wanted > 0 {
             return ExportStep::UnknownRound;
         }
-        self.begin_round(view, slot)
+        self.begin_copy_round(view, slot)
     }
 
     /// Starts the next copy pass over the slot, once all chunks of the previous pass are sent.
-    fn begin_round(&mut self, view: View<'_>, slot: Slot) -> ExportStep {
-        let Ok(image) = view.machine.export(slot) else { return ExportStep::NothingToSend };
+    fn begin_copy_round(&mut self, view: MoveInputs<'_>, slot: Slot) -> ExportStep {
+        let Ok(image) = view.machine.export_slot(slot) else { return ExportStep::NothingToSend };
         let MoveResources { chunk_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
         if !image.is_frozen()
-            && let Some(first) = self.round_prerequisite(image.bytes(), number, chunk_bytes)
+            && let Some(first) = self.step_before_copy_round(image.bytes(), number, chunk_bytes)
         {
             return first;
         }
@@ -459,9 +468,9 @@ impl Export {
         ExportStep::Chunk(chunk)
     }
 
-    /// Returns the prerequisite for copy round `number` of a served slot of `size` bytes: more capacity at the
-    /// destination, or the freeze. `None` if the round may start.
-    fn round_prerequisite(
+    /// Returns what must happen before copy pass `number` over a slot of `size` bytes that is still served: reserving
+    /// more capacity at the destination, or freezing the slot. `None` if the pass may start.
+    fn step_before_copy_round(
         &mut self,
         size: u64,
         number: u32,
@@ -471,12 +480,12 @@ impl Export {
         let (arrived, length) =
             self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));
         let is_last = length <= chunk_bytes as u64 || number > COPY_ROUNDS_MAX;
-        // Accept the capacity requested earlier, because a slot that keeps growing would always need a little more.
+        // Proceed once the destination has reserved what was asked earlier, as a growing slot always needs a little more.
         if let Some(met) = self.needed_capacity.filter(|needed| needed.bytes <= self.reserved_bytes)
         {
             return (met.freezes_slot && is_last).then_some(ExportStep::NeedsFreeze(length));
         }
-        // If the destination cannot hold a large final round, keep copying, because a later round may be smaller.
+        // If the destination lacks space for a large final copy pass, do not freeze the slot: a later pass may be smaller.
         let freezes_slot =
             is_last && (self.needed_capacity.is_none() || length <= INITIAL_RESERVATION_MAX);
         let growth = size.saturating_sub(arrived);

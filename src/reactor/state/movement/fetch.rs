@@ -2,12 +2,12 @@
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, Micros, Time};
-use sunstar_kv::Import;
+use sunstar_kv::ImportProgress;
 
 use super::effects::MoveEffects;
 use super::import_budget::{INITIAL_RESERVATION_MAX, ImportBudget};
 use super::source::SourceGroup;
-use super::view::View;
+use super::view::MoveInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for a control entry to be applied, or for capacity, before it checks again.
@@ -15,9 +15,9 @@ pub(super) const RECHECK_DELAY: Micros = Micros::from_millis(100);
 
 /// The backoff between requests for a slot that the source has queued. These retries only matter if the source has lost
 /// its queue and its offers are lost too.
-const QUEUED_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
+const QUEUED_SLOT_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
 
-/// How many probes may go unanswered before other nodes are asked who leads the old and the new owner.
+/// The number of unanswered retries after which the source and destination groups' leaders are looked up again.
 const PROBES_BEFORE_LOOKUP: u32 = 3;
 
 /// How long a chunk may be overdue before its fetch is dropped in favour of other slots.
@@ -29,10 +29,10 @@ const REJECTED_CHUNKS_MAX: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct SlotFetch {
     /// The group that has the slot.
-    pub from: GroupId,
+    pub source_group: GroupId,
     /// Whether the source group has frozen the slot, so that no group serves it.
     pub is_frozen: bool,
-    /// The epoch of the move, as carried by the last chunk.
+    /// The shard map epoch of the slot's migration, as carried by the last chunk.
     pub epoch: Option<u64>,
     /// The requested chunk, as the log index that identifies the import and the chunk's number. `None` before a request.
     requested_chunk: Option<(Index, u64)>,
@@ -41,11 +41,11 @@ pub(super) struct SlotFetch {
     /// Since when the chunk has been overdue.
     overdue_at: Option<Time>,
     /// Whether the source group has reported that the slot is in its export queue.
-    is_queued: bool,
+    is_queued_at_source: bool,
     /// How often the chunk was requested.
     tries: u32,
     /// Whether the requested chunk has arrived and was proposed.
-    is_received: bool,
+    is_chunk_received: bool,
     /// How often the requested chunk was logged but rejected by the state machine.
     rejections: u32,
     /// The bytes still to be received, according to the source group.
@@ -61,7 +61,7 @@ pub(super) struct SlotFetch {
 pub(super) enum FetchStep {
     Wait,
     RequestChunk {
-        /// Whether the source group is silent, so that the request goes by all paths.
+        /// Whether to send the request both directly and through relay nodes, because the source group is unresponsive.
         by_all_paths: bool,
         /// The bytes reserved for the slot.
         capacity: u64,
@@ -73,8 +73,8 @@ pub(super) enum FetchStep {
 }
 
 impl SlotFetch {
-    pub(super) fn new(from: GroupId) -> Self {
-        Self { from, ..Self::default() }
+    pub(super) fn new(source_group: GroupId) -> Self {
+        Self { source_group, ..Self::default() }
     }
 
     /// Returns the bytes reserved for the slot, including those of the chunk being applied.
@@ -98,14 +98,14 @@ impl SlotFetch {
 
     /// Records that the source group has queued the request for the first chunk.
     pub(super) fn mark_queued(&mut self) {
-        if !self.is_received && self.requested_chunk.is_some_and(|(_, number)| number == 0) {
-            (self.is_queued, self.overdue_at) = (true, None);
+        if !self.is_chunk_received && self.requested_chunk.is_some_and(|(_, number)| number == 0) {
+            (self.is_queued_at_source, self.overdue_at) = (true, None);
         }
     }
 
     /// Resets the backoff, because the source group has signalled that it awaits a request for the slot.
     pub(super) fn reset_backoff(&mut self) {
-        if std::mem::take(&mut self.is_queued) {
+        if std::mem::take(&mut self.is_queued_at_source) {
             self.requested_chunk = None;
         }
         self.tries = self.tries.min(1);
@@ -113,7 +113,7 @@ impl SlotFetch {
 
     /// Reserves from `budget` the capacity that the rest of the slot needs. Returns whether all of it is reserved.
     fn try_reserve(&mut self, budget: &mut ImportBudget) -> bool {
-        let wanted = self.expected_bytes.max(budget.initial_bytes());
+        let wanted = self.expected_bytes.max(budget.initial_reservation());
         if self.reserved_bytes < wanted && budget.reserve(wanted - self.reserved_bytes) {
             self.reserved_bytes = wanted;
         }
@@ -123,9 +123,9 @@ impl SlotFetch {
 
     /// Tries to reserve the `bytes` that the source needs before it sends more. Returns whether they are newly
     /// reserved, in which case the chunk must be requested again at once.
-    pub(super) fn try_reserve_more(&mut self, bytes: u64, budget: &mut ImportBudget) -> bool {
+    pub(super) fn try_reserve_bytes(&mut self, bytes: u64, budget: &mut ImportBudget) -> bool {
         let known = self.reserved_bytes >= bytes;
-        (self.expected_bytes, self.is_queued) = (bytes, false);
+        (self.expected_bytes, self.is_queued_at_source) = (bytes, false);
         let newly_reserved = !known && self.try_reserve(budget);
         if newly_reserved {
             self.requested_chunk = None;
@@ -135,11 +135,12 @@ impl SlotFetch {
 
     /// Records a received chunk. Returns whether it is the requested one, which the caller then proposes.
     pub(super) fn accept_chunk(&mut self, chunk_id: (Index, u64), bytes: u64) -> bool {
-        if self.requested_chunk != Some(chunk_id) || std::mem::replace(&mut self.is_received, true)
+        if self.requested_chunk != Some(chunk_id)
+            || std::mem::replace(&mut self.is_chunk_received, true)
         {
             return false;
         }
-        self.is_queued = false;
+        self.is_queued_at_source = false;
         // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
         let unforeseen = bytes.saturating_sub(self.expected_bytes);
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
@@ -152,64 +153,66 @@ impl SlotFetch {
     /// Decides the next step in fetching a slot whose import progress is `arrival`.
     pub(super) fn step(
         &mut self,
-        view: View<'_>,
-        arrival: Import,
+        view: MoveInputs<'_>,
+        arrival: ImportProgress,
         budget: &mut ImportBudget,
         source: &mut SourceGroup,
         now: Time,
         effects: &mut MoveEffects,
     ) -> FetchStep {
-        let was_denied = self.reserved_bytes < self.expected_bytes && !self.is_received;
+        let was_denied = self.reserved_bytes < self.expected_bytes && !self.is_chunk_received;
         if self.try_reserve(budget) && was_denied {
-            // Request again at once, because the source group is waiting for this reservation.
+            // Request the chunk again at once: the source group sends nothing until it learns that capacity is reserved.
             self.requested_chunk = None;
         }
         let has_room = self.reserved_bytes > 0;
         let is_urgent = self.is_frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.resources.disk_full) {
-            // Poll for capacity. The fetch is also retried whenever any chunk arrives.
-            effects.wake(now + RECHECK_DELAY);
+            // There is no memory or disk space for the slot, so check again later. Any arriving chunk also triggers a
+            // retry.
+            effects.schedule_step(now + RECHECK_DELAY);
             return FetchStep::Wait;
         }
         let chunk_id = (arrival.id, arrival.next);
         let (due, mut probe) = (self.asked_at + self.timeout(source), 0);
         if self.requested_chunk != Some(chunk_id) {
-            (self.requested_chunk, self.tries, self.rejections, self.is_received) =
+            (self.requested_chunk, self.tries, self.rejections, self.is_chunk_received) =
                 (Some(chunk_id), 0, 0, false);
-            (self.unapplied_bytes, self.overdue_at, self.is_queued) = (0, None, false);
+            (self.unapplied_bytes, self.overdue_at, self.is_queued_at_source) = (0, None, false);
         } else if now < due {
-            effects.wake(due);
+            effects.schedule_step(due);
             return FetchStep::Wait;
-        } else if self.is_received && view.has_pending_control {
-            effects.wake(now + RECHECK_DELAY);
+        } else if self.is_chunk_received && view.has_pending_control_entry {
+            effects.schedule_step(now + RECHECK_DELAY);
             return FetchStep::Wait;
-        } else if self.is_received {
+        } else if self.is_chunk_received {
             self.rejections += 1;
-        } else if !self.is_queued {
+        } else if !self.is_queued_at_source {
             self.overdue_at.get_or_insert(now);
             match source.allow_retry(self.asked_at, now) {
                 Ok(number) => probe = number,
                 Err(probe_at) => {
-                    effects.wake(probe_at);
+                    effects.schedule_step(probe_at);
                     return FetchStep::Wait;
                 }
             }
         }
-        (self.asked_at, self.is_received, self.is_queued) = (now, false, false);
+        (self.asked_at, self.is_chunk_received, self.is_queued_at_source) = (now, false, false);
         self.tries = self.tries.saturating_add(1);
-        effects.wake(now + self.timeout(source));
+        effects.schedule_step(now + self.timeout(source));
         if probe > 0 && probe.is_multiple_of(PROBES_BEFORE_LOOKUP) {
-            effects.query_leader(self.from);
-            // Querying this group announces its leader to all nodes, in case responses went to the previous leader.
+            effects.query_leader(self.source_group);
+            // Also look up our own group, which announces its leader to all nodes: responses may go to the previous leader.
             effects.query_leader(view.group);
         }
         if self.rejections >= REJECTED_CHUNKS_MAX {
             FetchStep::Restart
         } else if arrival.round_done && arrival.is_final {
-            self.is_received = true;
+            self.is_chunk_received = true;
             FetchStep::ServeSlot
         } else {
-            // The source is usually just busy, so the first retry for a slot that is not frozen takes the usual path.
+            // The source group is usually just busy, so the first retry for a slot that is still served adds no relay
+            // paths.
             FetchStep::RequestChunk {
                 by_all_paths: probe > u32::from(!self.is_frozen),
                 capacity: self.reserved_bytes.max(1),
@@ -220,6 +223,10 @@ impl SlotFetch {
     /// Returns the timeout of the last chunk request.
     fn timeout(&self, source: &SourceGroup) -> Micros {
         let repeats = self.tries.saturating_sub(1);
-        if self.is_queued { QUEUED_BACKOFF.after(repeats) } else { source.timeout(repeats) }
+        if self.is_queued_at_source {
+            QUEUED_SLOT_BACKOFF.after(repeats)
+        } else {
+            source.timeout(repeats)
+        }
     }
 }

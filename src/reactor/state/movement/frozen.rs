@@ -11,7 +11,7 @@ use sunstar_wire::movement::Message;
 use super::effects::MoveEffects;
 use super::slot_moves::SlotMove;
 use super::state::runs_of;
-use super::view::View;
+use super::view::MoveInputs;
 
 /// The backoff between queries to a frozen slot's new owner. It stays short, because no group serves the slot.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 400);
@@ -19,7 +19,7 @@ const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 400);
 /// The number of unanswered queries after which other nodes are asked for the destination group's leader.
 const QUERIES_BEFORE_LOOKUP: u32 = 3;
 
-/// The status queries about frozen slots, by destination group and epoch of the freeze.
+/// The queries that ask destination groups whether they took over frozen slots, by group and the move's map epoch.
 #[derive(Debug, Default)]
 pub(super) struct FrozenSlots(VecMap<(GroupId, u64), StatusQuery>);
 
@@ -33,12 +33,12 @@ struct StatusQuery {
 
 impl FrozenSlots {
     /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
-    pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn step(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
         let mut frozen: VecMap<(GroupId, u64), Vec<(Slot, Index)>> = VecMap::new();
         for (slot, state) in view.machine.migrating_slots() {
             let SlotState::Frozen { log_index } = state else { continue };
             let SlotMove { group, epoch } =
-                view.slots.handover_of(slot).expect("it is frozen for somebody");
+                view.slots.outgoing_move_of(slot).expect("it is frozen for somebody");
             frozen.entry((group, epoch)).or_default().push((slot, log_index));
         }
         let before = std::mem::take(&mut self.0);
@@ -57,7 +57,7 @@ impl FrozenSlots {
                     effects.query_leader(to);
                 }
             }
-            effects.wake(query.due_at);
+            effects.schedule_step(query.due_at);
             self.0.insert(key, query);
         }
     }

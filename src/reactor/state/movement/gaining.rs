@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Slot, Time};
-use sunstar_kv::{Import, PieceAddress, SlotState};
+use sunstar_kv::{ImportProgress, RoutingHeader, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
@@ -26,7 +26,7 @@ use super::fetch::{FetchStep, RECHECK_DELAY, SlotFetch};
 use super::import_budget::ImportBudget;
 use super::source::SourceGroup;
 use super::state::{HandoverStatus, NO_GROUP, runs_of, slots_of};
-use super::view::View;
+use super::view::MoveInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of slots fetched concurrently: for large slots, and for small slots.
@@ -40,20 +40,21 @@ pub(crate) struct SlotImporter {
     sources: VecMap<GroupId, SourceGroup>,
     small_chunk_counter: SmallChunkCounter,
     /// The last slot whose fetch was started, for round-robin scheduling.
-    cursor: Slot,
+    last_started_slot: Slot,
     /// The source groups that did not answer for some slot, because they are down or do not have it.
     silent_sources: VecSet<GroupId>,
-    /// The slots that `silent_sources` have since offered. Their other slots are not fetched, so as not to block the rest.
+    /// The slots that groups in `silent_sources` have since announced as available. Those groups' other slots are not
+    /// fetched, so that they do not block other imports.
     offered_slots: BTreeSet<Slot>,
 }
 
-impl View<'_> {
+impl MoveInputs<'_> {
     /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
     pub(super) fn skips_epochs(self) -> bool {
         self.machine.rules().skips_epochs() && !is_planted(PlantedBug::EpochsOneByOne)
     }
 
-    /// Filters `slots`, which their source group froze in epoch `number`, to those with the given handover status.
+    /// Returns the `slots`, frozen by their source group in map epoch `number`, whose handover status is `verdict`.
     pub(super) fn filter_by_handover(
         self,
         slots: &[SlotRun],
@@ -68,31 +69,31 @@ impl View<'_> {
 
 impl SlotImporter {
     /// Asks for missing chunks, and tells the source groups which slots have arrived.
-    pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn step(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
         self.report_finished(view, effects);
         self.start_fetches(view);
         let has_waiting = view.slots.arriving_slots().len() > self.fetches.len();
-        let mut budget = view.resources.capacity;
+        let mut budget = view.resources.import_budget;
         let mut yielding = Vec::new();
         for (&slot, fetch) in &mut self.fetches {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
-            let source = self.sources.entry(fetch.from).or_default();
+            let source = self.sources.entry(fetch.source_group).or_default();
             advance_fetch(fetch, source, view, (slot, arrival), &mut budget, now, effects);
             if fetch.is_overdue() {
                 self.small_chunk_counter.reset();
             }
             if has_waiting && fetch.has_timed_out(now) {
                 yielding.push(slot);
-                self.silent_sources.extend(view.skips_epochs().then_some(fetch.from));
+                self.silent_sources.extend(view.skips_epochs().then_some(fetch.source_group));
             }
         }
         for slot in yielding {
-            effects.wake(now + RECHECK_DELAY);
+            effects.schedule_step(now + RECHECK_DELAY);
             self.fetches.remove(&slot);
         }
     }
 
-    /// Records that `holder` offers `slots`, so that it awaits requests for them.
+    /// Handles group `holder`'s notice that it has `slots` and is ready for this group to fetch them.
     pub(super) fn handle_offer(&mut self, holder: GroupId, slots: &[SlotRun], now: Time) {
         self.sources.entry(holder).or_default().record_message(now);
         for slot in slots_of(slots) {
@@ -105,7 +106,7 @@ impl SlotImporter {
 
     pub(super) fn handle_export_queued(&mut self, slot: Slot, now: Time) {
         if let Some(fetch) = self.fetches.get_mut(&slot) {
-            self.sources.entry(fetch.from).or_default().record_message(now);
+            self.sources.entry(fetch.source_group).or_default().record_message(now);
             fetch.mark_queued();
         }
     }
@@ -113,14 +114,14 @@ impl SlotImporter {
     /// Handles a slot chunk sent for the move of `epoch`, and proposes it if it is the requested one.
     pub(super) fn handle_chunk(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         epoch: u64,
         bytes: &[u8],
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let Ok(PieceAddress { slot, import_id, sequence, completes_slot, is_final }) =
-            PieceAddress::parse(bytes)
+        let Ok(RoutingHeader { slot, import_id, sequence, completes_slot, is_final }) =
+            RoutingHeader::parse(bytes)
         else {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
             return;
@@ -131,7 +132,7 @@ impl SlotImporter {
         {
             return;
         }
-        let source = self.sources.entry(fetch.from).or_default();
+        let source = self.sources.entry(fetch.source_group).or_default();
         source.record_message(now);
         source.record_latency(now.since(fetch.asked_at));
         if !fetch.is_overdue() {
@@ -139,16 +140,16 @@ impl SlotImporter {
         }
         fetch.is_frozen |= is_final;
         fetch.epoch = Some(epoch);
-        effects.propose_with(&Order::Piece { epoch, bytes }, is_final);
+        effects.queue_control(&Order::Piece { epoch, bytes }, is_final);
         if completes_slot {
-            effects.propose_with(&Order::Serve { epoch, slot, transfer: import_id }, true);
+            effects.queue_control(&Order::Serve { epoch, slot, transfer: import_id }, true);
         }
     }
 
     /// Handles the source group's request to reserve `bytes` for a slot. The source sends nothing until they are reserved.
     pub(super) fn on_reserve(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         slot: Slot,
         arrival: Index,
         bytes: u64,
@@ -157,10 +158,10 @@ impl SlotImporter {
     ) {
         let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
-        let mut budget = view.resources.capacity;
-        let source = self.sources.entry(fetch.from).or_default();
+        let mut budget = view.resources.import_budget;
+        let source = self.sources.entry(fetch.source_group).or_default();
         source.record_message(now);
-        if current.id == arrival && fetch.try_reserve_more(bytes, &mut budget) {
+        if current.id == arrival && fetch.try_reserve_bytes(bytes, &mut budget) {
             advance_fetch(fetch, source, view, (slot, current), &mut budget, now, effects);
         }
     }
@@ -168,7 +169,7 @@ impl SlotImporter {
     /// Restarts a slot's import, because the source group's leader has no record of its earlier chunks.
     pub(super) fn restart_import(
         &self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         slot: Slot,
         transfer_id: Index,
         effects: &mut MoveEffects,
@@ -178,11 +179,13 @@ impl SlotImporter {
             _ => return,
         };
         if let Some(fetch) =
-            self.fetches.get(&slot).filter(|_| current.next > 0 && !view.has_pending_control)
+            self.fetches.get(&slot).filter(|_| current.next > 0 && !view.has_pending_control_entry)
         {
             let epoch = view.slots.epoch();
-            effects
-                .propose_with(&Order::RestartArrival { epoch, slot, transfer_id }, fetch.is_frozen);
+            effects.queue_control(
+                &Order::RestartArrival { epoch, slot, transfer_id },
+                fetch.is_frozen,
+            );
         }
     }
 
@@ -190,7 +193,7 @@ impl SlotImporter {
     /// frozen them, so no group serves them.
     pub(super) fn fetch_frozen(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         slots: &[SlotRun],
         now: Time,
         effects: &mut MoveEffects,
@@ -201,21 +204,21 @@ impl SlotImporter {
             let fetch = self.fetches.entry(slot).or_insert_with(|| SlotFetch::new(from));
             fetch.is_frozen = true;
             fetch.reset_backoff();
-            let source = self.sources.entry(fetch.from).or_default();
+            let source = self.sources.entry(fetch.source_group).or_default();
             source.record_message(now);
             let no_budget = &mut ImportBudget::default();
             advance_fetch(fetch, source, view, (slot, arrival), no_budget, now, effects);
         }
     }
 
-    fn report_finished(&mut self, view: View<'_>, effects: &mut MoveEffects) {
+    fn report_finished(&mut self, view: MoveInputs<'_>, effects: &mut MoveEffects) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.fetches.retain(|&slot, fetch| {
             let arrives = view.slots.arriving_slots().contains(&slot);
             if let Some(number) = fetch.epoch.filter(|_| !arrives) {
-                ended.entry((fetch.from, number)).or_default().push((slot, view.group));
+                ended.entry((fetch.source_group, number)).or_default().push((slot, view.group));
             }
-            arrives && view.slots.source_of(slot) == Some(fetch.from)
+            arrives && view.slots.source_of(slot) == Some(fetch.source_group)
         });
         for (freeze, slots) in ended {
             send_handover_results(view, freeze, &runs_of(slots), effects);
@@ -224,7 +227,7 @@ impl SlotImporter {
 
     /// The source group of each slot that is being fetched.
     pub(crate) fn sources(&self) -> impl Iterator<Item = GroupId> {
-        self.fetches.values().map(|fetch| fetch.from)
+        self.fetches.values().map(|fetch| fetch.source_group)
     }
 
     pub(crate) fn reservations(&self) -> impl Iterator<Item = u64> {
@@ -239,15 +242,16 @@ impl SlotImporter {
     }
 
     /// Starts fetching more incoming slots, round-robin, up to the concurrency limit.
-    fn start_fetches(&mut self, view: View<'_>) {
+    fn start_fetches(&mut self, view: MoveInputs<'_>) {
         let with_room = self.fetches.values().filter(|fetch| fetch.total_reserved() > 0).count()
-            + view.resources.capacity.available_imports();
+            + view.resources.import_budget.available_imports();
         let slots_max =
             self.small_chunk_counter.slots_max(FETCHES_MAX).min(with_room).max(FETCHES_MAX.0);
         let arriving = view.slots.arriving_slots();
-        let behind =
-            arriving.range(self.cursor..).skip(usize::from(arriving.contains(&self.cursor)));
-        for &slot in behind.chain(arriving.range(..=self.cursor)) {
+        let behind = arriving
+            .range(self.last_started_slot..)
+            .skip(usize::from(arriving.contains(&self.last_started_slot)));
+        for &slot in behind.chain(arriving.range(..=self.last_started_slot)) {
             if self.fetches.len() >= slots_max {
                 break;
             }
@@ -261,7 +265,7 @@ impl SlotImporter {
             {
                 self.fetches.insert(slot, SlotFetch::new(from));
                 self.offered_slots.remove(&slot);
-                self.cursor = slot;
+                self.last_started_slot = slot;
             }
         }
     }
@@ -269,7 +273,7 @@ impl SlotImporter {
 
 /// Reports to the source group which of the `slots` that it froze in `epoch` are taken over, and which are refused.
 pub(super) fn send_handover_results(
-    view: View<'_>,
+    view: MoveInputs<'_>,
     (source, epoch): (GroupId, u64),
     slots: &[SlotRun],
     effects: &mut MoveEffects,
@@ -288,8 +292,8 @@ pub(super) fn send_handover_results(
 fn advance_fetch(
     fetch: &mut SlotFetch,
     source: &mut SourceGroup,
-    view: View<'_>,
-    (slot, arrival): (Slot, Import),
+    view: MoveInputs<'_>,
+    (slot, arrival): (Slot, ImportProgress),
     budget: &mut ImportBudget,
     now: Time,
     effects: &mut MoveEffects,
@@ -299,15 +303,15 @@ fn advance_fetch(
         FetchStep::Wait => {}
         FetchStep::RequestChunk { by_all_paths, capacity: quota } => {
             let message = Message::Pull { epoch, group, slot, transfer: arrival.id, chunk, quota };
-            effects.send_or_resend(fetch.from, &message, by_all_paths);
+            effects.send_or_resend(fetch.source_group, &message, by_all_paths);
         }
         FetchStep::Restart => {
             tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
             let restart = Order::RestartArrival { epoch, slot, transfer_id: arrival.id };
-            effects.propose_with(&restart, fetch.is_frozen);
+            effects.queue_control(&restart, fetch.is_frozen);
         }
         FetchStep::ServeSlot => {
-            effects.propose_with(&Order::Serve { epoch, slot, transfer: arrival.id }, true);
+            effects.queue_control(&Order::Serve { epoch, slot, transfer: arrival.id }, true);
         }
     }
 }

@@ -23,9 +23,9 @@ const HEADER_BYTES: usize = 25;
 /// The replicated record that a group's slot moves are halted, so that no slot changes its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MigrationHalt {
-    /// The last round of reconciliation that asked for the halt; 0 before the first.
+    /// The ID of the shard master's last reconciliation attempt that halted the group's slot moves; 0 before the first.
     pub round: u64,
-    /// The index of the entry that ordered the halt, which identifies it.
+    /// The log index of the entry that halted the group's slot moves. It serves as the halt's ID.
     pub index: Index,
     /// Whether the group may have lost entries. Its slots may then belong to other groups, so it
     /// serves none.
@@ -45,7 +45,7 @@ impl MigrationHalt {
         out.extend(self.lost_groups.iter().flat_map(|group| group.0.to_le_bytes()));
     }
 
-    /// Splits a group's encoded slot state into its leading halt record, if any, and the rest.
+    /// Decodes the record of halted slot moves that may prefix a group's slot state. Also returns the remaining bytes.
     pub(super) fn decode(metadata: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
         if !metadata.starts_with(&HALTED_STATE_FORMAT.to_le_bytes()) {
             return Ok((None, metadata));

@@ -25,8 +25,8 @@ pub(crate) struct ImportBudget {
     log_bytes: u64,
     /// The most bytes of `log_bytes` that one slot may take.
     log_bytes_per_slot: u64,
-    /// The initial reservation of every incoming slot.
-    initial_bytes: u64,
+    /// The bytes of memory and log space that are first reserved for each incoming slot.
+    initial_reservation: u64,
 }
 
 impl ImportBudget {
@@ -35,19 +35,19 @@ impl ImportBudget {
     pub(crate) fn new(memory_bytes: u64, segment: u64) -> Self {
         let log_bytes = segment / IMPORT_LOG_SPACE_DIVISOR;
         let log_bytes_per_slot = log_bytes / PER_SLOT_LOG_DIVISOR;
-        let initial_bytes =
+        let initial_reservation =
             (log_bytes / CONCURRENT_SLOTS).clamp(INITIAL_RESERVATION_MIN, INITIAL_RESERVATION_MAX);
-        Self { memory_bytes, log_bytes, log_bytes_per_slot, initial_bytes }
+        Self { memory_bytes, log_bytes, log_bytes_per_slot, initial_reservation }
     }
 
-    pub(super) const fn initial_bytes(&self) -> u64 {
-        self.initial_bytes
+    pub(super) const fn initial_reservation(&self) -> u64 {
+        self.initial_reservation
     }
 
     /// Returns how many more imports can start while leaving enough log space for one large slot.
     pub(super) fn available_imports(&self) -> usize {
-        let slots =
-            self.log_bytes.saturating_sub(self.log_bytes_per_slot) / self.initial_bytes.max(1);
+        let slots = self.log_bytes.saturating_sub(self.log_bytes_per_slot)
+            / self.initial_reservation.max(1);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
@@ -62,7 +62,7 @@ impl ImportBudget {
         fits
     }
 
-    /// Deducts an existing reservation from the log space, which the core's groups share.
+    /// Deducts `bytes` already reserved for an incoming slot from the log space, which the core's groups share.
     pub(crate) fn deduct_log(&mut self, bytes: u64) {
         self.log_bytes = self.log_bytes.saturating_sub(bytes.min(self.log_bytes_per_slot));
     }

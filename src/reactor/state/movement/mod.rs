@@ -33,23 +33,22 @@ use self::report::ProgressReporter;
 /// A leader's state of moving its group's slots. It ends with the leadership.
 #[derive(Default)]
 pub(crate) struct MigrationState {
-    /// The last term in which this replica, as leader, began to report its group's progress.
+    /// The last term in which this replica, as leader, began to report slot migration progress to the shard master.
     pub reported_term: Term,
-    /// The term that this state belongs to; `None` while there is nothing to move.
+    /// The Raft term in which this leader's migration state is valid; `None` while no slot has to move.
     pub term: Option<Term>,
     /// `GroupSlots::change_count` at the leader's last slot migration step.
-    pub seen_changes: u64,
-    /// When to run the next migration step: the replica's entry in `Movement::timers`.
+    pub last_change_count: u64,
+    /// When to run the next migration step: the replica's entry in `SlotMover::timers`.
     pub next_step_at: Option<Time>,
     pub importer: SlotImporter,
     pub exporter: SlotExporter,
-    offers: SlotOffers,
+    slot_offers: SlotOffers,
     halt_reporter: HaltReporter,
     /// The members whose disks are full, with the times of their first and last reports.
     pub full_disks: VecMap<NodeId, (Time, Time)>,
-    /// The group's epoch when the leader last tried to begin a later one, when it tries again,
-    /// and how often it has tried.
-    epoch_attempt: Option<(u64, Time, u32)>,
+    /// Retries of adopting a newer shard map: the epoch at the last try, the next try's time, and the try count.
+    next_epoch_retry: Option<(u64, Time, u32)>,
     pub reporter: ProgressReporter,
 }
 

@@ -15,21 +15,21 @@ use super::effects::MoveEffects;
 use super::exporter::SlotExporter;
 use super::fetch::RECHECK_DELAY;
 use super::state::{NO_GROUP, runs_of, slots_of};
-use super::view::View;
+use super::view::MoveInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between rounds of offering slots to their new owners.
 const OFFER_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
-/// The minimum pause after a round of slot offers, per destination group in that round.
+/// The minimum pause, per destination group, before outgoing slots are announced to their new owners again.
 const PAUSE_PER_DESTINATION: Micros = Micros::from_millis(5);
 
 /// The schedule on which a leader offers slots to their new owners.
 #[derive(Debug, Default)]
 pub(super) struct SlotOffers {
-    /// The epoch of the map on which the offers are based.
+    /// The epoch of the shard map by which outgoing slots are being announced to their new owners.
     epoch: u64,
-    /// The number of offer rounds sent for `epoch`.
+    /// How many times the outgoing slots of shard map `epoch` were announced to their new owners.
     rounds_sent: u32,
     next_offer_at: Time,
 }
@@ -38,7 +38,7 @@ impl SlotOffers {
     /// Offers each slot that is served here to its new owner in `map`, unless that group has already requested it.
     pub(super) fn step(
         &mut self,
-        view: View<'_>,
+        view: MoveInputs<'_>,
         map: &ShardMap,
         exporter: &SlotExporter,
         now: Time,
@@ -49,7 +49,7 @@ impl SlotOffers {
             return;
         }
         if self.epoch != map.epoch {
-            // Delay the first offer, because the destination groups must adopt the map first.
+            // Wait before announcing outgoing slots to their new owners, because those must adopt the shard map first.
             let soon = now + RECHECK_DELAY;
             let next_offer_at = if self.epoch == 0 { soon } else { self.next_offer_at.min(soon) };
             *self = Self { epoch: map.epoch, rounds_sent: 0, next_offer_at };
@@ -75,11 +75,11 @@ impl SlotOffers {
             self.next_offer_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(min_pause);
             self.rounds_sent = self.rounds_sent.saturating_add(1);
         }
-        effects.wake(self.next_offer_at);
+        effects.schedule_step(self.next_offer_at);
     }
 }
 
-impl View<'_> {
+impl MoveInputs<'_> {
     /// Returns the control command that adopts `map`, skipping any epochs between; `None` if the map omits the group.
     ///
     /// The command stays valid whatever is applied before it: within an epoch a group gets no slot that it does not await.
@@ -97,8 +97,8 @@ impl View<'_> {
         Some(Order::Adopt { epoch: map.epoch, created_epoch, owned_slots, lost_slots })
     }
 
-    /// Proposes to record `holder` as the source group of those `slots`, awaited as of `epoch`, whose recorded source
-    /// differs.
+    /// Proposes to fetch `slots` from group `holder` instead of their recorded source. Covers only the slots that this
+    /// group has awaited since shard map `epoch` or earlier.
     pub(super) fn propose_source_update(
         self,
         holder: GroupId,
@@ -112,8 +112,8 @@ impl View<'_> {
         };
         let slots = runs_of(slots_of(slots).filter(is_new).map(|slot| (slot, holder)));
         if !slots.is_empty() && self.skips_epochs() {
-            // Log the new source even on a full disk, because client redirects depend on it.
-            effects.propose_with(&Order::Expect { slots }, true);
+            // Log the slots' new source group even on a full disk, because client redirects depend on it.
+            effects.queue_control(&Order::Expect { slots }, true);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! and a deposed leader's order may have become wrong.
 
 use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
-use sunstar_kv::{Machine, PieceAddress, SlotError, SlotState};
+use sunstar_kv::{Machine, RoutingHeader, SlotError, SlotState};
 use sunstar_placement::{LostSlots, META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
@@ -22,9 +22,9 @@ use crate::state::master::MasterState;
 pub(crate) struct ApplyTarget<'a> {
     /// The group whose state this is.
     pub group: GroupId,
-    /// Keys, sessions, and the states of slots.
+    /// The group's state machine, which holds its keys, client sessions and slot states.
     pub machine: &'a mut Machine,
-    /// The group's epoch and moving slots. `machine` stores an encoded copy.
+    /// The group's shard map epoch and migrating slots. `machine` stores an encoded copy.
     pub slots: &'a mut GroupSlots,
     /// The shard master, in group 0. `machine` stores an encoded copy.
     pub shard_master: &'a mut MasterState,
@@ -77,7 +77,7 @@ impl ApplyTarget<'_> {
             | Order::Halt { .. }
             | Order::Settle(_)
             | Order::Reconcile { .. } => self.apply_reconciliation(order)?,
-            _ if self.slots.halt().is_some() && moves_slots(&order) => {
+            _ if self.slots.migration_halt().is_some() && moves_slots(&order) => {
                 return Err(ControlError::Halted);
             }
             Order::BeginEpoch { epoch, gained_slots, lost_slots } => {
@@ -102,7 +102,7 @@ impl ApplyTarget<'_> {
                 self.store_slot_state();
             }
             Order::Piece { epoch, bytes } => {
-                let slot = PieceAddress::parse(bytes).map_err(SlotError::from)?.slot;
+                let slot = RoutingHeader::parse(bytes).map_err(SlotError::from)?.slot;
                 if !self.slots.accepts_chunks(slot, epoch) {
                     return Err(ControlError::NotMoving(slot));
                 }
@@ -127,7 +127,7 @@ impl ApplyTarget<'_> {
             }
             Order::Drop { epoch, slot, freeze_index } => {
                 self.check_epoch(epoch)?;
-                self.slots.handover_of(slot).ok_or(ControlError::NotMoving(slot))?;
+                self.slots.outgoing_move_of(slot).ok_or(ControlError::NotMoving(slot))?;
                 self.machine.drop_slot(slot, freeze_index)?;
                 // A later map may already have assigned the slot back to this group.
                 if self.slots.arriving_slots().contains(&slot) {
@@ -174,13 +174,13 @@ impl ApplyTarget<'_> {
         match order {
             Order::Recovered { .. } if is_planted(PlantedBug::RecoveryKeepsOwners) => {}
             Order::Recovered { lost_groups } if !is_known => {
-                self.slots.set_legacy_recovery(Some(lost_groups));
+                self.slots.set_legacy_lost_groups(Some(lost_groups));
             }
             _ if !is_known => return Err(ControlError::Unknown),
             Order::Recovered { lost_groups } => {
-                self.slots.set_legacy_recovery(None);
+                self.slots.set_legacy_lost_groups(None);
                 if is_meta {
-                    self.shard_master.recover(self.machine, lost_groups);
+                    self.shard_master.apply_forced_recovery(self.machine, lost_groups);
                 } else {
                     let halt = MigrationHalt { round: 0, index, may_lack_data: true, lost_groups };
                     self.slots.set_halt(halt);
@@ -188,7 +188,7 @@ impl ApplyTarget<'_> {
                 }
             }
             Order::Halt { round } if !is_meta => {
-                let before = self.slots.halt().cloned().unwrap_or_default();
+                let before = self.slots.migration_halt().cloned().unwrap_or_default();
                 if before.round == round {
                     return Err(ControlError::AlreadyApplied);
                 }
@@ -219,7 +219,7 @@ impl ApplyTarget<'_> {
         Ok(())
     }
 
-    /// Ends a halt: the group serves the slots that the reconciliation assigned to it, and discards all others.
+    /// Applies the slot assignment made after a forced recovery: serves the assigned slots, and discards all others.
     fn end_halt(&mut self, assignment: &SlotAssignment) -> Result<(), ControlError> {
         if !self.slots.is_halted_for(assignment) {
             return Err(ControlError::HaltMismatch);
@@ -237,7 +237,7 @@ impl ApplyTarget<'_> {
         Ok(())
     }
 
-    /// Begins the next epoch, wholly or not at all.
+    /// Atomically moves the group to the next shard map epoch, in which it gains and loses the given slots.
     fn begin_epoch(
         &mut self,
         epoch: u64,
@@ -269,7 +269,7 @@ impl ApplyTarget<'_> {
         Ok(())
     }
 
-    /// Atomically skips to a later epoch. Cancels the imports that the new map drops, and refuses their handovers.
+    /// Atomically skips to a later map epoch. Cancels the imports that the new map drops, and refuses their handovers.
     fn adopt_epoch(
         &mut self,
         epoch: u64,
@@ -299,7 +299,7 @@ impl ApplyTarget<'_> {
             }
         }
         self.slots.set_members_epoch(created_epoch);
-        self.slots.adopt(epoch, &owned, &lost, self.machine);
+        self.slots.skip_to_epoch(epoch, &owned, &lost, self.machine);
         self.store_slot_state();
         Ok(())
     }
@@ -308,12 +308,12 @@ impl ApplyTarget<'_> {
         if version <= self.machine.version() {
             return Err(ControlError::AlreadyApplied);
         }
-        // If the epoch changed after the proposal, a node with an unknown program version may have been added.
+        // Reject the upgrade if the shard map changed after it was proposed: a node of unknown version may have joined.
         let master = self.shard_master.epoch();
         if let Some(present) = master.filter(|&present| present != epoch) {
             return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        self.machine.raise_version(version);
+        self.machine.raise_cluster_version(version);
         self.slots.mark_changed();
         Ok(())
     }
@@ -326,7 +326,7 @@ impl ApplyTarget<'_> {
 
     fn check_epoch(&self, ordered: u64) -> Result<(), ControlError> {
         let mismatch = ControlError::EpochMismatch { ordered, present: self.slots.epoch() };
-        if self.slots.is_epoch_open(ordered) { Ok(()) } else { Err(mismatch) }
+        if self.slots.may_have_moves_of(ordered) { Ok(()) } else { Err(mismatch) }
     }
 
     fn check_leaving(&self, epoch: u64, slot: Slot) -> Result<(), ControlError> {

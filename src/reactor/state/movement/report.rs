@@ -6,7 +6,7 @@ use sunstar_wire::movement::Message;
 
 use super::effects::MoveEffects;
 use super::state::GroupSlots;
-use super::view::View;
+use super::view::MoveInputs;
 
 /// The interval between a group's progress reports to group 0's leader.
 const REPORT_INTERVAL: Micros = Micros::from_millis(500);
@@ -14,14 +14,14 @@ const REPORT_INTERVAL: Micros = Micros::from_millis(500);
 /// How often an unchanged report is sent, because it might be lost.
 pub(crate) const REPORT_REPEATS: u32 = 3;
 
-/// A group's progress: its epoch, the epoch of its members, and how many slots arrive and leave.
-type Progress = (u64, u64, usize, usize);
+/// A group's migration progress: its map epoch, its membership epoch, and how many slots arrive and leave.
+type MigrationProgress = (u64, u64, usize, usize);
 
 /// What a group's leader has reported to the leader of group 0.
 #[derive(Debug, Default)]
 pub(crate) struct ProgressReporter {
-    /// The last progress reported, and when.
-    pub last_sent: Option<(Progress, Time)>,
+    /// The slot migration progress last reported to the shard master, and when.
+    pub last_sent: Option<(MigrationProgress, Time)>,
     /// How many more times the last report is to be repeated.
     pub repeats_left: u32,
 }
@@ -30,7 +30,7 @@ impl ProgressReporter {
     /// Reports the group's progress: at intervals while it changes, and a few more times
     /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
     /// it.
-    pub(super) fn send(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn send(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
         let current = progress_of(view.slots);
         let changed = self.last_sent.is_none_or(|(reported, _)| reported != current);
         if changed {
@@ -43,7 +43,7 @@ impl ProgressReporter {
             return;
         }
         if now < due {
-            return effects.wake(due);
+            return effects.schedule_step(due);
         }
         let count = |slots: usize| u32::try_from(slots).expect("there are SLOT_COUNT slots");
         let (epoch, members_epoch, incoming, outgoing) = current;
@@ -54,12 +54,12 @@ impl ProgressReporter {
         self.last_sent = Some((current, now));
         self.repeats_left -= 1;
         if self.repeats_left > 0 {
-            effects.wake(now + REPORT_INTERVAL);
+            effects.schedule_step(now + REPORT_INTERVAL);
         }
     }
 }
 
-pub(crate) fn progress_of(slots: &GroupSlots) -> Progress {
+pub(crate) fn progress_of(slots: &GroupSlots) -> MigrationProgress {
     let (arriving, leaving) = (slots.arriving_slots().len(), slots.leaving_slots().len());
     (slots.epoch(), slots.members_epoch(), arriving, leaving)
 }

@@ -38,7 +38,7 @@ impl SlotMoves {
         u32::try_from(self.0.len()).expect("runs of distinct slots")
     }
 
-    pub(super) const fn run_bytes(with_epochs: bool) -> usize {
+    pub(super) const fn encoded_range_bytes(with_epochs: bool) -> usize {
         if with_epochs { 16 } else { 8 }
     }
 
@@ -67,7 +67,7 @@ impl SlotMoves {
                 SlotRun { first, last, group: GroupId(u32::from_le_bytes(read_array(bytes, 4))) };
             Ok((run, epoch.unwrap_or_else(|| u64::from_le_bytes(read_array(bytes, 8)))))
         };
-        let runs = bytes.chunks_exact(Self::run_bytes(epoch.is_none()));
+        let runs = bytes.chunks_exact(Self::encoded_range_bytes(epoch.is_none()));
         runs.map(run).collect::<Result<_, _>>().map(Self)
     }
 }

@@ -13,8 +13,8 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 1_600);
 #[derive(Debug, Default)]
 pub(super) struct SourceGroup {
     last_message_at: Time,
-    /// The number of probes sent since `last_message_at`, and when the next may be sent.
-    probes: u32,
+    /// The number of retries sent to the silent source group since `last_message_at`, and when the next may be sent.
+    unanswered_probes: u32,
     probe_at: Time,
     /// The longest response time of a recent chunk request.
     answer_time: Micros,
@@ -22,7 +22,7 @@ pub(super) struct SourceGroup {
 
 impl SourceGroup {
     pub(super) const fn record_message(&mut self, now: Time) {
-        (self.last_message_at, self.probes, self.probe_at) = (now, 0, now);
+        (self.last_message_at, self.unanswered_probes, self.probe_at) = (now, 0, now);
     }
 
     pub(super) fn record_latency(&mut self, took: Micros) {
@@ -35,7 +35,8 @@ impl SourceGroup {
             .after(repeats)
     }
 
-    /// Checks whether a request sent at `asked_at` may be retried. Returns its probe number, or 0 if it is not a probe.
+    /// Checks whether a request sent at `asked_at` may be retried. A silent source gets only one retry (a probe) at a
+    /// time. Returns the probe number, or 0 if the source has responded since.
     ///
     /// # Errors
     /// The time of the next probe, if the request has to wait.
@@ -46,9 +47,9 @@ impl SourceGroup {
         if now < self.probe_at {
             return Err(self.probe_at);
         }
-        self.probe_at = now + RETRY_BACKOFF.after(self.probes);
-        self.probes = self.probes.saturating_add(1);
-        Ok(self.probes)
+        self.probe_at = now + RETRY_BACKOFF.after(self.unanswered_probes);
+        self.unanswered_probes = self.unanswered_probes.saturating_add(1);
+        Ok(self.unanswered_probes)
     }
 }
 

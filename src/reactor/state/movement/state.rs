@@ -32,7 +32,7 @@ use crate::planted::{PlantedBug, is_planted};
 const FORMAT_V1: u32 = 1;
 const HEADER_BYTES_V1: usize = 28;
 
-/// The format number and header size of the encoded state once the group has adopted a map directly.
+/// The format number and header size of the encoded slot state, once the group may have skipped shard map epochs.
 const FORMAT_V2: u32 = 2;
 const HEADER_BYTES_V2: usize = 40;
 
@@ -44,49 +44,48 @@ pub(crate) const NO_GROUP: GroupId = META;
 pub(super) enum HandoverStatus {
     /// The destination serves the slot, or has served it.
     Taken,
-    /// The destination will never serve the slot from this freeze.
+    /// The destination group has rejected this handover of the slot, and will never serve the frozen copy.
     Refused,
     /// The destination is still fetching the slot.
     Fetching,
-    /// The destination's replica has not reached the epoch of the freeze.
+    /// The destination has not yet adopted the shard map under which the source froze the slot.
     EpochNotReached,
 }
 
-/// A group's epoch, and the slots that it is gaining and losing.
+/// A group's shard map epoch, and the slots that it is gaining and losing.
 ///
-/// The fields up to `halt` are replicated. `importing` and `leaving_slots` follow from them and from the
+/// The fields up to `migration_halt` are replicated. `importing` and `leaving_slots` follow from them and from the
 /// states of the slots, and say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupSlots {
-    /// The epoch that the group has begun; 0 before its first. Only rises.
+    /// The epoch of the shard map that the group has adopted; 0 before the first. Never decreases.
     epoch: u64,
-    /// The last epoch that the group entered after finishing all earlier ones. Equals `epoch` until it skips to a map.
+    /// The last shard map epoch that the group entered after finishing all earlier ones; `epoch` unless it skipped any.
     sequential_epoch: u64,
     /// The latest epoch whose membership change the group has completed. Never decreases.
     members_epoch: u64,
-    /// The slots that the epoch gives the group, each with its source and the epoch since which it
-    /// is awaited.
+    /// The slots that the adopted map adds to the group, each with its source and the epoch since which it is awaited.
     gained_slots: SlotMoves,
-    /// The slots that the epoch takes from the group, each with its new owner.
-    lost_slots: SlotMoves,
+    /// The slots that the adopted shard map takes from the group, each with its new owner.
+    ceded_slots: SlotMoves,
     /// The destination and epoch of the last freeze of each slot that was not served here when the epoch began, and has
     /// not been thawed.
     past_freezes: SlotMoves,
     /// Set while slot moves are halted, from a forced recovery or a reconciliation until the slots are reassigned.
-    halt: Option<MigrationHalt>,
-    /// The groups declared lost by a forced recovery under a version without reconciliation, until it is logged again
-    /// under a newer one. The older format cannot store this, so snapshots omit it.
-    legacy_recovery: Option<Vec<GroupId>>,
+    migration_halt: Option<MigrationHalt>,
+    /// The groups declared lost by a forced recovery under a cluster version that cannot reassign slots. Kept until the
+    /// recovery is logged again after an upgrade. The older format cannot store this, so snapshots omit it.
+    legacy_lost_groups: Option<Vec<GroupId>>,
     /// The slots that are migrating into this group and are not served here yet.
     importing: BTreeSet<Slot>,
     /// The slots that are migrating out of this group and are not deleted here yet.
     leaving_slots: BTreeSet<Slot>,
-    /// Counts changes since the process started, so that a leader can tell whether there was one.
+    /// The number of changes to this slot state since startup. A leader compares it to detect a change.
     change_count: u64,
 }
 
 impl GroupSlots {
-    /// Returns the state of a group that has finished all moves of `epoch`.
+    /// Returns the slot state of a group that has finished all slot migrations of shard map `epoch`.
     #[cfg(test)]
     pub(crate) fn converged_at(epoch: u64) -> Self {
         Self { epoch, sequential_epoch: epoch, members_epoch: epoch, ..Self::default() }
@@ -98,54 +97,55 @@ impl GroupSlots {
             // Group 0 has no slots, and stores the shard master in this metadata instead.
             return Ok(Self::default());
         }
-        let (halt, metadata) = MigrationHalt::decode(machine.host_metadata())?;
-        let mut state = Self { halt, ..Self::decode(metadata)? };
+        let (migration_halt, metadata) = MigrationHalt::decode(machine.host_metadata())?;
+        let mut state = Self { migration_halt, ..Self::decode(metadata)? };
         state.refresh_all_slots(machine);
         Ok(state)
     }
 
-    /// The epoch that the group has begun.
+    /// Returns the epoch of the shard map that the group has adopted. Its slot moves may still be in progress.
     pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether the group has begun its first epoch.
-    pub(crate) const fn has_first_epoch(&self) -> bool {
+    /// Whether the group has adopted any shard map yet.
+    pub(crate) const fn has_adopted_map(&self) -> bool {
         self.epoch > 0
     }
 
     /// Whether the group was force-recovered and its slots are not reassigned yet, so that it serves nothing.
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.halt.as_ref().is_some_and(|halt| halt.may_lack_data)
+    pub(crate) fn is_fenced_by_recovery(&self) -> bool {
+        self.migration_halt.as_ref().is_some_and(|halt| halt.may_lack_data)
     }
 
-    pub(crate) const fn halt(&self) -> Option<&MigrationHalt> {
-        self.halt.as_ref()
+    pub(crate) const fn migration_halt(&self) -> Option<&MigrationHalt> {
+        self.migration_halt.as_ref()
     }
 
-    /// Whether `assignment` was made for the group's current halt.
+    /// Whether slot moves are halted, and the shard master made `assignment` for this halt and not for an earlier one.
     pub(super) fn is_halted_for(&self, assignment: &SlotAssignment) -> bool {
-        self.halt.as_ref().is_some_and(|halt| {
+        self.migration_halt.as_ref().is_some_and(|halt| {
             (halt.round, halt.index) == (assignment.round, assignment.halt_index)
         })
     }
 
     /// Returns the groups declared lost by a forced recovery that must be logged again under a newer version.
-    pub(crate) fn legacy_recovery(&self) -> Option<&[GroupId]> {
-        self.legacy_recovery.as_deref()
+    pub(crate) fn legacy_lost_groups(&self) -> Option<&[GroupId]> {
+        self.legacy_lost_groups.as_deref()
     }
 
-    pub(super) fn set_legacy_recovery(&mut self, abandoned: Option<Vec<GroupId>>) {
-        self.legacy_recovery = abandoned;
+    pub(super) fn set_legacy_lost_groups(&mut self, abandoned: Option<Vec<GroupId>>) {
+        self.legacy_lost_groups = abandoned;
         self.change_count += 1;
     }
 
     pub(super) fn set_halt(&mut self, halt: MigrationHalt) {
-        self.halt = Some(halt);
+        self.migration_halt = Some(halt);
         self.change_count += 1;
     }
 
-    /// Resets the state to `epoch`, with no slot moving. Later handovers then have higher epochs than all earlier ones.
+    /// Resets the slot state to shard map `epoch`, with no slot moving. Later handovers then have higher epochs than
+    /// all earlier ones.
     pub(super) fn reset_to_epoch(&mut self, epoch: u64) {
         let (members_epoch, change_count) = (self.members_epoch, self.change_count + 1);
         *self =
@@ -153,17 +153,17 @@ impl GroupSlots {
     }
 
     pub(super) fn may_begin_epoch(&self, epoch: u64) -> bool {
-        let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
-        !self.has_first_epoch() && epoch > 0 || is_next
+        let is_next = !self.adopted_map_directly() && self.epoch.checked_add(1) == Some(epoch);
+        !self.has_adopted_map() && epoch > 0 || is_next
     }
 
-    /// Whether the group has adopted a map directly, instead of going through every epoch in order.
-    const fn has_adopted(&self) -> bool {
+    /// Whether the group has skipped ahead to a shard map, instead of going through every epoch in order.
+    const fn adopted_map_directly(&self) -> bool {
         self.sequential_epoch < self.epoch
     }
 
-    /// Whether a move that began in `epoch` may still be in flight.
-    pub(super) fn is_epoch_open(&self, epoch: u64) -> bool {
+    /// Whether a slot migration that began in shard map `epoch` may still be in progress.
+    pub(super) fn may_have_moves_of(&self, epoch: u64) -> bool {
         (self.sequential_epoch..=self.epoch).contains(&epoch)
     }
 
@@ -186,7 +186,7 @@ impl GroupSlots {
         !self.importing.is_empty() || !self.leaving_slots.is_empty()
     }
 
-    /// Whether the next epoch may begin.
+    /// Whether all slot moves of the current shard map are finished, so that the group may adopt the next map.
     pub(super) fn is_epoch_done(&self) -> bool {
         !self.has_moving_slots() || is_planted(PlantedBug::EpochBeginsTooSoon)
     }
@@ -207,15 +207,15 @@ impl GroupSlots {
     }
 
     pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
-        self.lost_slots.get(slot).map(|it| it.group)
+        self.ceded_slots.get(slot).map(|it| it.group)
     }
 
-    /// The epoch since which the group awaits `slot`, if it does.
+    /// Returns the shard map epoch since which the group has waited to import `slot`; `None` if it is not waiting.
     pub(super) fn awaited_since_epoch(&self, slot: Slot) -> Option<u64> {
         self.gained_slots.get(slot).filter(|_| self.importing.contains(&slot)).map(|it| it.epoch)
     }
 
-    /// Whether the group accepts chunks of `slot` that were sent for the move of epoch `number`.
+    /// Whether the group accepts chunks of `slot` that were sent for the migration of shard map epoch `number`.
     pub(super) fn accepts_chunks(&self, slot: Slot, number: u64) -> bool {
         let since = self.awaited_since_epoch(slot);
         let since =
@@ -223,9 +223,9 @@ impl GroupSlots {
         since.is_some_and(|since| (since..=self.epoch).contains(&number))
     }
 
-    /// Returns the destination and epoch of a slot's last freeze or, for a slot that is yet to leave, of its coming freeze.
-    pub(super) fn handover_of(&self, slot: Slot) -> Option<SlotMove> {
-        self.past_freezes.get(slot).or_else(|| self.lost_slots.get(slot))
+    /// Returns the destination group and map epoch of a slot's last handover or, if it has yet to leave, its next.
+    pub(super) fn outgoing_move_of(&self, slot: Slot) -> Option<SlotMove> {
+        self.past_freezes.get(slot).or_else(|| self.ceded_slots.get(slot))
     }
 
     /// Returns whether this group has taken, is fetching or refuses a slot that its source froze in epoch `number`.
@@ -238,7 +238,7 @@ impl GroupSlots {
         if number > self.epoch {
             return HandoverStatus::EpochNotReached;
         }
-        let passed_on = self.handover_of(slot).is_some_and(|it| it.epoch >= number);
+        let passed_on = self.outgoing_move_of(slot).is_some_and(|it| it.epoch >= number);
         let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
         if number < self.sequential_epoch || machine.served_slots().contains(slot) || passed_on {
             HandoverStatus::Taken
@@ -252,10 +252,10 @@ impl GroupSlots {
     /// Returns the group to redirect to for a slot that this group, `group`, does not serve; 0 if that is not known.
     pub(crate) fn redirect_target(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.importing.contains(&slot));
-        if self.has_adopted() {
+        if self.adopted_map_directly() {
             // Each move has a higher epoch, so a chain of redirects to destination groups ends at the slot's holder. A
             // group that never had the slot redirects through the map's former owners to one that had it.
-            let destination = self.handover_of(slot).map(|it| it.group);
+            let destination = self.outgoing_move_of(slot).map(|it| it.group);
             let may_have = |other: &GroupId| {
                 *other != NO_GROUP && (map.epoch < self.epoch || map.group(*other).is_some())
             };
@@ -273,18 +273,18 @@ impl GroupSlots {
     /// Advances to the next shard map epoch. All slot moves of the previous epoch must be finished.
     pub(super) fn begin_epoch(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
         assert!(!self.has_moving_slots(), "epoch {} has more to do", self.epoch);
-        if !self.has_first_epoch() {
+        if !self.has_adopted_map() {
             self.members_epoch = epoch;
         }
         (self.epoch, self.sequential_epoch) = (epoch, epoch);
-        (self.gained_slots, self.lost_slots) =
+        (self.gained_slots, self.ceded_slots) =
             (SlotMoves::from_runs(gained, epoch), SlotMoves::from_runs(lost, epoch));
         self.change_count += 1;
     }
 
-    /// Skips to a later epoch, even with unfinished moves. `owned` maps the group's slots in that epoch to their likely
-    /// holders. `lost` maps other slots, including all others in `machine`, to their owners.
-    pub(super) fn adopt(
+    /// Skips to a later shard map epoch, even with unfinished slot moves. `owned` maps the group's slots in that epoch
+    /// to their likely holders. `lost` maps other slots, including all others in `machine`, to their owners.
+    pub(super) fn skip_to_epoch(
         &mut self,
         epoch: u64,
         owned: &SlotMoves,
@@ -294,7 +294,7 @@ impl GroupSlots {
         assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
         let is_away = |(slot, _): &(Slot, SlotMove)| !machine.served_slots().contains(*slot);
         let mut gone: BTreeMap<Slot, SlotMove> = self.past_freezes.iter().filter(is_away).collect();
-        for (slot, slot_move) in self.lost_slots.iter().filter(is_away) {
+        for (slot, slot_move) in self.ceded_slots.iter().filter(is_away) {
             gone.entry(slot).or_insert(slot_move);
         }
         let awaited = |(slot, SlotMove { group, .. })| {
@@ -307,7 +307,7 @@ impl GroupSlots {
         let is_held = |(slot, _): &(Slot, SlotMove)| {
             matches!(machine.slot_state(*slot), SlotState::Served | SlotState::Frozen { .. })
         };
-        self.lost_slots = lost.iter().filter(is_held).collect();
+        self.ceded_slots = lost.iter().filter(is_held).collect();
         self.past_freezes = gone.into_iter().collect();
         self.epoch = epoch;
         self.change_count += 1;
@@ -324,7 +324,7 @@ impl GroupSlots {
         self.change_count += 1;
     }
 
-    /// Records that a slot frozen for migration is served again. Its next freeze gets the epoch current at that time.
+    /// Records that a slot frozen for migration is served again. A later move gets the shard map epoch of that time.
     pub(super) fn thaw(&mut self, slot: Slot) {
         self.past_freezes = self.past_freezes.iter().filter(|(other, _)| *other != slot).collect();
     }
@@ -361,32 +361,32 @@ impl GroupSlots {
             slots.filter(|&slot| machine.slot_state(slot) != done).collect()
         };
         self.importing = other_than(&self.gained_slots, SlotState::Served);
-        self.leaving_slots = other_than(&self.lost_slots, SlotState::Absent);
+        self.leaving_slots = other_than(&self.ceded_slots, SlotState::Absent);
     }
 
     /// Encodes the replicated fields for storage in the state machine.
     pub(crate) fn encode(&self) -> Bytes {
-        let has_adopted = self.has_adopted();
+        let has_adopted = self.adopted_map_directly();
         let mut out = Vec::with_capacity(HEADER_BYTES_V2);
-        if let Some(halt) = &self.halt {
+        if let Some(halt) = &self.migration_halt {
             halt.encode(&mut out);
         }
         out.extend_from_slice(&if has_adopted { FORMAT_V2 } else { FORMAT_V1 }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
         out.extend_from_slice(&self.gained_slots.run_count().to_le_bytes());
-        out.extend_from_slice(&self.lost_slots.run_count().to_le_bytes());
+        out.extend_from_slice(&self.ceded_slots.run_count().to_le_bytes());
         if has_adopted {
             out.extend_from_slice(&self.past_freezes.run_count().to_le_bytes());
             out.extend_from_slice(&self.sequential_epoch.to_le_bytes());
         }
-        for moves in [&self.gained_slots, &self.lost_slots, &self.past_freezes] {
+        for moves in [&self.gained_slots, &self.ceded_slots, &self.past_freezes] {
             moves.encode(has_adopted, &mut out);
         }
         Bytes::copy_of(&out)
     }
 
-    /// Decodes the stored state that follows any halt record. It is empty before the group's first epoch.
+    /// Decodes the slot state from `metadata`, without any `MigrationHalt` prefix. Empty means no shard map adopted.
     fn decode(metadata: &[u8]) -> Result<Self, StateError> {
         if metadata.is_empty() {
             return Ok(Self::default());
@@ -402,7 +402,8 @@ impl GroupSlots {
         let (header, runs) = metadata.split_at_checked(header_bytes).ok_or(wrong)?;
         let word = |at| u64::from_le_bytes(read_array(header, at));
         let bytes = |at| {
-            u32::from_le_bytes(read_array(header, at)) as usize * SlotMoves::run_bytes(has_adopted)
+            u32::from_le_bytes(read_array(header, at)) as usize
+                * SlotMoves::encoded_range_bytes(has_adopted)
         };
         let (gained, runs) = runs.split_at_checked(bytes(20)).ok_or(wrong)?;
         let (lost, gone) = runs.split_at_checked(bytes(24)).ok_or(wrong)?;
@@ -418,7 +419,7 @@ impl GroupSlots {
             sequential_epoch,
             members_epoch: word(12),
             gained_slots: SlotMoves::decode(gained, common)?,
-            lost_slots: SlotMoves::decode(lost, common)?,
+            ceded_slots: SlotMoves::decode(lost, common)?,
             past_freezes: SlotMoves::decode(gone, common)?,
             ..Self::default()
         })

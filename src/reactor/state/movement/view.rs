@@ -8,12 +8,12 @@ use super::state::GroupSlots;
 
 /// The state that a leader reads to decide about its group's slots.
 #[derive(Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct MoveInputs<'a> {
     pub group: GroupId,
     pub machine: &'a Machine,
     pub slots: &'a GroupSlots,
     /// Whether control entries are queued or unapplied, so that the state is about to change.
-    pub has_pending_control: bool,
+    pub has_pending_control_entry: bool,
     /// The capacity and settings that the core provides for the group's slot moves.
     pub resources: MoveResources,
 }
@@ -22,17 +22,17 @@ pub(crate) struct View<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct MoveResources {
     /// The memory and log space that can still be reserved for incoming slots.
-    pub capacity: ImportBudget,
+    pub import_budget: ImportBudget,
     /// Whether the disk is full, so that only frozen slots are fetched.
     pub disk_full: bool,
     /// Whether copy-on-write images hold so much memory that exports must be sent without rate limiting.
     pub has_image_pressure: bool,
     /// The approximate chunk size in bytes. A slot is frozen once no more than this is left to send.
     pub chunk_bytes: usize,
-    /// The group's log time.
+    /// The current time on the clock that timestamps the group's log entries.
     pub log_time: WallTime,
     /// The epoch of the map that drives slot migration on this core.
     pub map_epoch: u64,
-    /// The version that is in force in the cluster.
+    /// The active cluster version.
     pub cluster_version: ClusterVersion,
 }

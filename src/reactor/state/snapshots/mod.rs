@@ -17,7 +17,7 @@ use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
 use self::stream::SnapshotStream;
 use self::throttle::SnapshotThrottle;
-use super::memory::image_cost::{Cost, ImageUse};
+use super::memory::image_cost::{ImageCost, ImageUse};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -49,13 +49,13 @@ pub(crate) struct Snapshots {
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
-    pub installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
+    pub pending_installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
     /// The groups whose received chunks wait to be restored, each once, served in turn.
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
     pub outgoing: OutgoingSnapshots,
     /// Groups whose snapshot files are to be removed.
-    removals: Vec<GroupId>,
+    groups_to_remove: Vec<GroupId>,
     /// Snapshots finished since start, for the status.
     finished_count: u64,
 }
@@ -70,7 +70,7 @@ impl Snapshots {
     }
 
     /// Passes the states that finished transfers held to `garbage`, to be freed.
-    pub(crate) fn discard_ended(&mut self, garbage: &mut GarbageQueue) {
+    pub(crate) fn free_ended_transfers(&mut self, garbage: &mut GarbageQueue) {
         for stream in self.outgoing.take_ended() {
             garbage.add_snapshot(stream.into_contents());
         }
@@ -78,11 +78,11 @@ impl Snapshots {
 
     /// Queues the removal of the snapshot files of `groups`.
     pub(crate) fn remove(&mut self, groups: &[GroupId]) {
-        self.removals.extend_from_slice(groups);
+        self.groups_to_remove.extend_from_slice(groups);
     }
 
     pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
-        effects.snapshot_removals.append(&mut self.removals);
+        effects.snapshot_removals.append(&mut self.groups_to_remove);
     }
 
     pub(crate) fn finished_count(&self) -> u64 {
@@ -92,7 +92,7 @@ impl Snapshots {
     /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_writing(&self, group: GroupId) -> bool {
         self.write_job.as_ref().is_some_and(|job| job.group == group)
-            || self.installs.iter().any(|install| install.0 == group)
+            || self.pending_installs.iter().any(|install| install.0 == group)
     }
 
     /// Whether a snapshot write may start: none is running, and the backoff after a full disk is over.
@@ -109,7 +109,7 @@ impl Snapshots {
     }
 
     /// Whether snapshots are being written or sent.
-    pub(crate) fn has_images(&self) -> bool {
+    pub(crate) fn holds_cow_images(&self) -> bool {
         self.write_job.is_some() || !self.outgoing.is_empty()
     }
 
@@ -119,7 +119,7 @@ impl Snapshots {
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<Cost>,
+        costs: &mut Vec<ImageCost>,
     ) {
         // A received state is not measured, because nothing writes to it.
         if let Some(WriteJob { group, purpose: WritePurpose::Compaction, stream, .. }) =
@@ -129,7 +129,7 @@ impl Snapshots {
                 (stream.measure(state(*group), pages), stream.retained_bytes_max());
             // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
             let used_for = ImageUse::Disk;
-            costs.push(Cost { group: *group, used_for, bytes, bytes_max, is_pinned: true });
+            costs.push(ImageCost { group: *group, used_for, bytes, bytes_max, is_pinned: true });
         }
         self.outgoing.measure_image_costs(now, state, pages, costs);
     }
@@ -140,9 +140,9 @@ impl Snapshots {
 
     /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
     /// lifted if the snapshot `is_urgent`, or if a received snapshot waits behind it.
-    pub(crate) fn throttle(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
+    pub(crate) fn throttle_next_chunk(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
         self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|job| {
-            job.throttle.take_if(|_| is_urgent || !self.installs.is_empty());
+            job.throttle.take_if(|_| is_urgent || !self.pending_installs.is_empty());
             Some(job.throttle?.next_write_at(job.offset, logged)).filter(|&due| now < due)
         });
         self.resume_at.is_some()
@@ -206,6 +206,6 @@ pub(crate) struct PendingInstall {
     /// The bytes of the transfer, which are acknowledged when the state is installed.
     pub bytes: u64,
     pub machine: Machine,
-    /// For a group with several lanes: the received state's position in each lane's log.
+    /// For a multi-leader group: the received snapshot's position in each of the group's Raft logs.
     pub lane_positions: Option<Cut>,
 }

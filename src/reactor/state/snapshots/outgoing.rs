@@ -27,7 +27,7 @@ use sunstar_wire::peer::PeerBody;
 use super::stream::{CHUNK_BYTES, SnapshotStream};
 use crate::messages::chunk::ChunkAck;
 use crate::peers::Peers;
-use crate::state::memory::image_cost::{Cost, IDLE_TIMEOUT, ImageUse};
+use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
 
 const TRANSFERS_MAX: usize = 8;
 
@@ -107,7 +107,7 @@ impl Transfer {
         self.chunks.front().map_or(self.produced_bytes, |chunk| chunk.offset)
     }
 
-    /// The bytes that were taken out of the stream and that the follower is not known to have.
+    /// Returns the snapshot bytes that were read for sending, and that the follower has not acknowledged.
     fn unacked_bytes(&self) -> u64 {
         self.produced_bytes - self.acked_offset()
     }
@@ -171,7 +171,7 @@ impl Transfer {
 pub(crate) struct OutgoingSnapshots {
     /// The transfers by group and follower; at most `TRANSFERS_MAX`.
     in_flight: VecMap<(GroupId, NodeId), Transfer>,
-    /// The window of each node that has a transfer in flight.
+    /// The flow control window of each node to which a snapshot is being sent.
     windows: VecMap<NodeId, Window>,
     /// When to next check for unresponsive followers; set while any snapshot transfer is active.
     timeout_check_at: Option<Time>,
@@ -211,14 +211,20 @@ impl OutgoingSnapshots {
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<Cost>,
+        costs: &mut Vec<ImageCost>,
     ) {
         for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
             let (bytes, bytes_max) =
                 (stream.measure(state(group), pages), stream.retained_bytes_max());
             let is_pinned =
                 self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
-            costs.push(Cost { group, used_for: ImageUse::Member(to), bytes, bytes_max, is_pinned });
+            costs.push(ImageCost {
+                group,
+                used_for: ImageUse::Member(to),
+                bytes,
+                bytes_max,
+                is_pinned,
+            });
         }
     }
 
@@ -290,7 +296,7 @@ impl OutgoingSnapshots {
         let unacked_bytes = transfers().map(|(_, transfer)| transfer.unacked_bytes()).sum();
         let window_bytes = self.windows[&node].bytes();
         let chunk_count = transfers().count().max(WINDOW_CHUNKS_MIN);
-        // A fast link takes chunks whole, which saves copying them.
+        // Once the send window is at its maximum, the link is fast, so do not split chunks. That saves copying them.
         let narrow =
             usize::try_from(window_bytes).ok().filter(|_| window_bytes < *WINDOW_BYTES.end());
         let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / chunk_count);
@@ -344,7 +350,7 @@ impl OutgoingSnapshots {
     }
 
     /// Ends the snapshot transfers of `group`, except those started in `leads_in`, the term that this node leads.
-    pub(crate) fn end_other_terms(&mut self, group: GroupId, leads_in: Option<Term>) {
+    pub(crate) fn end_stale_transfers(&mut self, group: GroupId, leads_in: Option<Term>) {
         if !self.is_empty() {
             self.end_transfer(|key, transfer| key.0 == group && Some(transfer.term) != leads_in);
         }

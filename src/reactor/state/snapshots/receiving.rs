@@ -84,7 +84,7 @@ impl SnapshotReceiver {
     /// Passes the partly restored state to `garbage`, to be freed.
     pub(crate) fn discard(self, garbage: &mut GarbageQueue) {
         if let Some(restore) = self.loader.into_restore() {
-            garbage.add_restore(restore);
+            garbage.add_partial_restore(restore);
         }
     }
 }

@@ -14,7 +14,7 @@ use sunstar_raft::{Configuration, SnapshotMeta};
 use sunstar_wal::{self as wal, SnapshotHeader, SnapshotWriter};
 
 use crate::config::RecoverError;
-use crate::state::master::master_of;
+use crate::state::master::decode_shard_master;
 use crate::state::movement::state::GroupSlots;
 
 /// The approximate size of a snapshot chunk, which bounds the work of one event-loop turn.
@@ -70,7 +70,7 @@ impl SnapshotStream {
         }
     }
 
-    /// The part of the state that the stream still holds, to be freed.
+    /// Consumes the stream, and returns the snapshot data that it still holds, so that the caller can free it.
     pub(super) fn into_contents(self) -> kv::Snapshot {
         self.contents
     }
@@ -183,7 +183,7 @@ pub(crate) enum LoadError {
 pub(crate) struct Loader {
     reader: wal::SnapshotReader,
     /// The state being restored, once the header has named its group.
-    restore: Option<kv::Restorer>,
+    restorer: Option<kv::Restorer>,
     /// Why the file cannot be used. An error in the contents counts only if the file is undamaged,
     /// so the rest is still read and verified.
     error: Option<LoadError>,
@@ -209,19 +209,19 @@ impl Loader {
         };
         let Some(chunk) = self.reader.next_chunk()? else { return Ok(false) };
         if self.error.is_none() {
-            let restore = self.restore.get_or_insert_with(|| kv::Restorer::new(group));
+            let restore = self.restorer.get_or_insert_with(|| kv::Restorer::new(group));
             restore.read_chunk(chunk).map_err(|error| LoadError::Contents(group, error))?;
         }
         Ok(true)
     }
 
     pub(super) fn state_bytes(&self) -> u64 {
-        self.restore.as_ref().map_or(0, kv::Restorer::bytes)
+        self.restorer.as_ref().map_or(0, kv::Restorer::bytes)
     }
 
     /// The partly restored state, to be freed.
     pub(super) fn into_restore(self) -> Option<kv::Restorer> {
-        self.restore
+        self.restorer
     }
 
     /// Returns the restored state, after the whole file was fed.
@@ -235,13 +235,13 @@ impl Loader {
         }
         let group = header.group;
         let contents = |error| LoadError::Contents(group, error);
-        let restore = self.restore.ok_or(contents(kv::RestoreError::Incomplete))?;
+        let restore = self.restorer.ok_or(contents(kv::RestoreError::Incomplete))?;
         let machine = restore.finish().map_err(contents)?;
         let metadata_error = |error: String| LoadError::Metadata(group, error);
         GroupSlots::load(&machine).map_err(|error| metadata_error(error.to_string()))?;
-        master_of(&machine).map_err(|error| metadata_error(error.to_string()))?;
-        let lane_positions = (!header.merge_position.is_empty())
-            .then(|| Cut::decode(&header.merge_position))
+        decode_shard_master(&machine).map_err(|error| metadata_error(error.to_string()))?;
+        let lane_positions = (!header.lane_positions.is_empty())
+            .then(|| Cut::decode(&header.lane_positions))
             .transpose();
         let lane_positions = lane_positions.map_err(|error| LoadError::Lanes(group, error))?;
         Ok(SnapshotContents { group, meta: header_to_meta(header), machine, lane_positions })
@@ -249,7 +249,7 @@ impl Loader {
 }
 
 fn build_header(
-    identity: wal::LogOwner,
+    creator: wal::LogOwner,
     group: GroupId,
     meta: &SnapshotMeta,
     cut: Option<&Cut>,
@@ -257,7 +257,7 @@ fn build_header(
     let SnapshotMeta { index, term, timestamp, configuration } = meta.clone();
     let Configuration { voters, outgoing, learners, voters_next, incarnations } = configuration;
     SnapshotHeader {
-        identity,
+        creator,
         group,
         index,
         term,
@@ -267,7 +267,7 @@ fn build_header(
         learners,
         voters_next,
         incarnations,
-        merge_position: cut.map(Cut::encode).unwrap_or_default(),
+        lane_positions: cut.map(Cut::encode).unwrap_or_default(),
     }
 }
 

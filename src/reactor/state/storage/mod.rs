@@ -20,23 +20,23 @@ pub(crate) struct LogRetention {
     /// Applied entries in memory.
     pub cached_entries: EntryCache,
     /// Entries being read back from the log.
-    pub old_entries: LogReadQueue,
+    pub log_reads: LogReadQueue,
     /// The segment being freed by copying its live entries to the head of the log.
     pub segment_rewrite: Option<SegmentRewrite>,
     /// A segment that cannot be read back: only snapshots can free it.
     pub unreadable_segment: Option<SegmentId>,
     /// The instructions executed for entries since the cost of a log replay was last checked.
-    pub recent_instructions: u64,
-    /// Whether the volume has space for long logs as well as snapshots (`storage::length`); false until that is known.
+    pub instructions_since_check: u64,
+    /// Whether the disk has space for long logs as well as snapshots (`storage::size_limit`); false until known.
     pub has_disk_space: bool,
-    /// The followers that are catching up, each with the first entry that is kept for it (`storage::laggards`).
+    /// The followers that are catching up, each with the first entry kept for it (`storage::lagging_followers`).
     pub lagging_followers: VecMap<(GroupId, NodeId), Index>,
     /// Whether a lagging follower was added whose entries the log has not yet been told to retain.
     pub has_new_laggard: bool,
     /// The positions of the replicas whose payloads recovery has left on the disk (`storage::loading`).
     pub unloaded_replicas: Vec<usize>,
     /// Whether a read of the payloads that recovery left on disk is in flight.
-    pub is_loading: bool,
+    pub is_reading_payloads: bool,
     /// The error from reading the payloads that recovery left on disk, until it is reported to the driver.
     pub load_error: Option<LogError>,
 }
@@ -45,14 +45,14 @@ impl LogRetention {
     /// Queues reads of the entries that Raft wants for followers and no longer has in memory.
     pub(crate) fn queue_entry_reads(&mut self, group: GroupId, output: &mut raft::Output) {
         for raft::EntriesRequest { to, from, .. } in output.entries_wanted.drain(..) {
-            self.old_entries.enqueue(ReadPurpose::Entries { group, from, to });
+            self.log_reads.enqueue(ReadPurpose::Entries { group, from, to });
             if !self.lagging_followers.contains_key(&(group, to)) {
                 self.retain_for_follower(group, to, from);
             }
         }
     }
 
-    /// Has the log keep the entries of `group` from `from` on, until the follower `to` has them.
+    /// Keeps `group`'s log entries from index `from` on from being compacted, until the follower `to` has them.
     pub(crate) fn retain_for_follower(&mut self, group: GroupId, to: NodeId, from: Index) {
         self.lagging_followers.insert((group, to), from);
         self.has_new_laggard = true;
@@ -65,9 +65,9 @@ pub(crate) struct DurableProgress {
     pub snapshot_index: Index,
     /// The last entry that is durable here, in the log or in a snapshot. Never falls.
     pub index: Index,
-    /// Entries up to this one are not read back for followers (`storage::skipped`). At most
-    /// `snapshot_index`.
-    pub withheld_upto: Index,
+    /// Followers get a snapshot instead of the entries up to this index, because one has a skipped command
+    /// (`storage::skipped`). At most `snapshot_index`.
+    pub unsendable_upto: Index,
     /// The instructions executed for entries since the replica's last snapshot began, which a restart would repeat.
     pub replay_instructions: u64,
 }
@@ -76,7 +76,7 @@ impl DurableProgress {
     /// Creates the durable positions for a freshly recovered `raft`, whose whole log is on disk.
     pub(crate) fn new(raft: &Raft) -> Self {
         let (snapshot_index, index) = (raft.applied_index(), raft.last_index());
-        Self { snapshot_index, index, withheld_upto: Index::ZERO, replay_instructions: 0 }
+        Self { snapshot_index, index, unsendable_upto: Index::ZERO, replay_instructions: 0 }
     }
 
     /// Records that a received snapshot up to `index` has replaced the state.
@@ -89,10 +89,10 @@ impl DurableProgress {
 #[derive(Debug)]
 pub(crate) struct SegmentRewrite {
     pub segment: SegmentId,
-    /// The next batch of the segment to be read.
+    /// The next batch of log records to read from the segment that is being freed.
     pub next_batch: BatchNumber,
     /// Whether a read of the segment waits or is in flight.
     pub is_reading: bool,
-    /// The entries that were read and are not staged yet.
+    /// The entries read from the old segment that are not yet queued for writing at the head of the log.
     pub entries: Vec<(GroupId, EntryRecord)>,
 }

@@ -32,14 +32,14 @@ impl LogReadQueue {
         self.waiting.push_back(wanted);
     }
 
-    pub(crate) fn begin(&mut self, wanted: ReadPurpose, span: ReadSpan) -> LogRead {
+    pub(crate) fn start_read(&mut self, wanted: ReadPurpose, span: ReadSpan) -> LogRead {
         self.started_count += 1;
         let ReadSpan { segment, offset, length, .. } = span;
         self.in_flight.insert(self.started_count, (wanted, span));
         LogRead { read_id: self.started_count, segment, offset, length }
     }
 
-    pub(crate) fn end(&mut self, read: u64) -> (ReadPurpose, ReadSpan) {
+    pub(crate) fn finish_read(&mut self, read: u64) -> (ReadPurpose, ReadSpan) {
         self.in_flight.remove(&read).expect("a read ends once")
     }
 }

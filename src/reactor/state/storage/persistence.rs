@@ -32,7 +32,7 @@ const DELAYED_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StagingRole {
-    /// A follower, with the time at which it stages its entries.
+    /// The replica is a follower, and queues its entries for the log write at this time.
     Follower(Time),
     /// A leader whose reachable followers form a majority without it, so that its own write may be delayed.
     LeaderWithQuorum,
@@ -43,9 +43,9 @@ pub(crate) enum StagingRole {
 #[derive(Debug)]
 pub(crate) enum DeferredAction {
     /// Sends a Raft message that must not leave before the log write is durable.
-    Message(GroupId, raft::Message),
-    /// Tells the group's Raft that its log is durable up to here.
-    Appended(GroupId, Term, Index),
+    SendMessage(GroupId, raft::Message),
+    /// Reports to the group's Raft instance that its log is durable up to the given term and index.
+    ReportDurable(GroupId, Term, Index),
     /// Removes the snapshots of a group, once the log records that it has left this node.
     Retired(GroupId),
 }
@@ -55,7 +55,7 @@ pub(crate) enum DeferredAction {
 pub(crate) struct Persistence {
     log: wal::Log,
     in_flight_max: usize,
-    /// The actions that wait for the records staged now.
+    /// The actions to run once the log records that are now queued for writing are durable.
     staged_actions: Vec<DeferredAction>,
     /// The actions that wait for each issued batch, ascending by batch.
     issued_actions: VecDeque<(BatchNumber, Vec<DeferredAction>)>,
@@ -68,13 +68,13 @@ pub(crate) struct Persistence {
     space_reserve: wal::DiskReserve,
     removals: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
-    must_log_releases: bool,
-    scratch: Vec<wal::SegmentWrite>,
+    must_log_freed_segments: bool,
+    scratch_writes: Vec<wal::SegmentWrite>,
     wanted_segments: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
     batches: u64,
     written_bytes: u64,
-    /// Waits for segments since start, for the status.
+    /// Statistics on log writes that waited for a new segment file since startup, for the status report.
     segment_waits: SegmentWaits,
     urgent_segment: Option<wal::SegmentId>,
 }
@@ -94,8 +94,8 @@ impl Persistence {
             seal_at: None,
             space_reserve: wal::DiskReserve::default(),
             removals: Vec::new(),
-            must_log_releases: false,
-            scratch: Vec::new(),
+            must_log_freed_segments: false,
+            scratch_writes: Vec::new(),
             wanted_segments: Vec::new(),
             batches: 0,
             written_bytes: 0,
@@ -149,15 +149,15 @@ impl Persistence {
             self.log.stage_loss_repaired(group);
         }
         for message in output.messages_after_durable.drain(..) {
-            self.staged_actions.push(DeferredAction::Message(group, message));
+            self.staged_actions.push(DeferredAction::SendMessage(group, message));
         }
         if let Some((term, index)) = last {
-            self.staged_actions.push(DeferredAction::Appended(group, term, index));
+            self.staged_actions.push(DeferredAction::ReportDurable(group, term, index));
         }
     }
 
     pub(crate) fn stage_retirement(&mut self, group: GroupId) {
-        self.log.stage_retirement(group);
+        self.log.stage_group_retirement(group);
         self.staged_actions.push(DeferredAction::Retired(group));
     }
 
@@ -168,7 +168,7 @@ impl Persistence {
         }
         while self.delayed_bytes == 0
             && self.log.in_flight() < self.in_flight_max
-            && let Some(batch) = self.log.seal_batch(&mut self.scratch)
+            && let Some(batch) = self.log.seal_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
             self.batches += 1;
@@ -177,8 +177,8 @@ impl Persistence {
         if self.seal_at.is_some_and(|at| at <= now) {
             self.seal_idle_log(now);
         }
-        if std::mem::take(&mut self.must_log_releases)
-            && let Some(batch) = self.log.seal_release_batch(&mut self.scratch)
+        if std::mem::take(&mut self.must_log_freed_segments)
+            && let Some(batch) = self.log.seal_release_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
             self.batches += 1;
@@ -187,19 +187,19 @@ impl Persistence {
         self.emit_log_writes(effects);
         effects.segment_removals.append(&mut self.removals);
         self.request_segments(now, effects);
-        self.watch_segments(now, effects);
+        self.track_segment_wait(now, effects);
     }
 
     /// Records that a write is durable, and returns the actions that it releases.
     pub(crate) fn write_completed(&mut self, write: wal::WriteId) -> Vec<DeferredAction> {
         let durable = self.log.write_completed(write);
-        self.release_until(durable)
+        self.take_actions_upto(durable)
     }
 
     /// Removes and returns the deferred actions that no longer wait for a log write.
-    pub(crate) fn take_ready(&mut self) -> Vec<DeferredAction> {
+    pub(crate) fn take_ready_actions(&mut self) -> Vec<DeferredAction> {
         let early = is_planted(PlantedBug::ReleasedWhenIssued);
-        self.release_until(if early { self.newest_batch } else { self.log.durable_batch() })
+        self.take_actions_upto(if early { self.newest_batch } else { self.log.durable_batch() })
     }
 
     pub(crate) fn segment_failed(&mut self, segment: wal::SegmentId, now: Time) {
@@ -226,11 +226,11 @@ impl Persistence {
     pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
         self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
         // A released segment only becomes a spare with the next batch, so an idle log must be made to write one.
-        self.must_log_releases = self.log.has_excess_released_segments(files_max);
+        self.must_log_freed_segments = self.log.has_excess_released_segments(files_max);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.must_log_releases || !self.removals.is_empty() {
+        if self.must_log_freed_segments || !self.removals.is_empty() {
             return Some(Time(0));
         }
         self.seal_at.into_iter().chain(self.space_reserve.retry_at()).chain(self.write_due()).min()
@@ -246,10 +246,10 @@ impl Persistence {
         now < self.delay_until
             && self.delayed_bytes == self.log.staged_bytes()
             && self.delayed_bytes < DELAYED_BYTES_MAX
-            && self.staged_actions.iter().all(|it| matches!(it, DeferredAction::Appended(..)))
+            && self.staged_actions.iter().all(|it| matches!(it, DeferredAction::ReportDurable(..)))
     }
 
-    /// Whether nothing is staged, in flight or waiting.
+    /// Whether the log is idle: no write is queued or in flight, and no action waits for one.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.log.in_flight() == 0
             && !self.log.has_staged()
@@ -264,14 +264,14 @@ impl Persistence {
         }
         self.seal_at = None;
         if self.log.needs_closing_batch()
-            && let Some(batch) = self.log.seal_closing_batch(&mut self.scratch)
+            && let Some(batch) = self.log.seal_closing_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
             self.batches += 1;
         }
     }
 
-    /// Makes the deferred actions wait for the newest log batch, once all staged records are in a batch.
+    /// Ties the actions that wait for durability to the newest log batch, once all staged records are in a batch.
     fn attach_actions_to_batch(&mut self) {
         if self.staged_actions.is_empty() || self.log.has_staged() {
             return;
@@ -284,7 +284,9 @@ impl Persistence {
     }
 
     fn emit_log_writes(&mut self, effects: &mut Effects) {
-        for wal::SegmentWrite { id: write_id, segment, offset, bytes } in self.scratch.drain(..) {
+        for wal::SegmentWrite { id: write_id, segment, offset, bytes } in
+            self.scratch_writes.drain(..)
+        {
             self.written_bytes += bytes.len() as u64;
             effects.log_writes.push(LogWrite { write_id, segment, offset, bytes });
         }
@@ -297,7 +299,7 @@ impl Persistence {
     }
 
     /// Marks the segment that the log waits for as urgent, and records the wait.
-    fn watch_segments(&mut self, now: Time, effects: &mut Effects) {
+    fn track_segment_wait(&mut self, now: Time, effects: &mut Effects) {
         // While the disk is full, clients' writes are refused until the next segment exists. The
         // log itself does not wait, because it has its reserve.
         let awaited =
@@ -318,7 +320,7 @@ impl Persistence {
         }
     }
 
-    fn release_until(&mut self, durable: BatchNumber) -> Vec<DeferredAction> {
+    fn take_actions_upto(&mut self, durable: BatchNumber) -> Vec<DeferredAction> {
         let mut ready = Vec::new();
         while let Some((_, mut releases)) = self.issued_actions.pop_front_if(|it| it.0 <= durable) {
             if ready.is_empty() {
@@ -331,7 +333,7 @@ impl Persistence {
     }
 
     /// Batches and bytes issued since start, and the waits for segments.
-    pub(crate) fn totals(&self) -> (u64, u64, SegmentWaits) {
+    pub(crate) fn write_stats(&self) -> (u64, u64, SegmentWaits) {
         (self.batches, self.written_bytes, self.segment_waits)
     }
 }

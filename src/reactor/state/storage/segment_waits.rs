@@ -5,14 +5,14 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The shortest wait that is logged as a warning.
+/// Log writes that wait at least this long for a new segment file cause a warning.
 const WARN_THRESHOLD: Micros = Micros::from_millis(100);
 
-/// The log's waits for a segment since the start.
+/// Statistics on how often and how long log writes have waited for a new segment file since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SegmentWaits {
     waiting_since: Option<Time>,
-    /// How many waits have ended.
+    /// The number of completed waits of the log for a new segment file.
     pub(crate) count: u64,
     /// The total length of the waits that have ended.
     pub(crate) total: Micros,
@@ -35,7 +35,7 @@ impl SegmentWaits {
         (took >= WARN_THRESHOLD).then_some(took)
     }
 
-    /// Drops the current wait without counting it, because the disk is full.
+    /// Stops timing the log's wait for a new segment, without recording it, because the cause is a full disk.
     pub(super) fn cancel(&mut self) {
         self.waiting_since = None;
     }

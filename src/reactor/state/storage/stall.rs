@@ -15,13 +15,13 @@ const CHECKS_PER_TIMEOUT: u64 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct DiskStall {
     /// The number of the batch that is being timed, and when it counts as stalled.
-    pending: Option<(u64, Time)>,
-    /// When `pending` is next checked.
+    timed_batch: Option<(u64, Time)>,
+    /// When to next check whether the log write in `timed_batch` has stalled.
     check_at: Time,
-    /// When the present stall was noticed.
+    /// When the current disk stall was detected; `None` if the disk is not stalled.
     stalled_since: Option<Time>,
-    /// Until when the last stall that has ended counts as recent.
-    recent_until: Time,
+    /// The end of the cooldown after a disk stall, during which this core still reports itself unfit to lead.
+    cooldown_until: Time,
 }
 
 impl DiskStall {
@@ -32,7 +32,7 @@ impl DiskStall {
         // If the core itself was paused, it may not have submitted the write yet, so restart the stall timer.
         let pause = Micros(election_timeout.0 / CHECKS_PER_TIMEOUT);
         let has_run = now <= std::mem::replace(&mut self.check_at, now + pause) + pause;
-        if let Some((batch, stalls_at)) = self.pending
+        if let Some((batch, stalls_at)) = self.timed_batch
             && is_busy
             && durable < batch
             && (has_run || self.is_active())
@@ -42,11 +42,11 @@ impl DiskStall {
             return is_new_stall;
         }
         if self.stalled_since.take().is_some() {
-            self.recent_until = Fitness::unfit_until(now, election_timeout);
+            self.cooldown_until = Fitness::unfit_until(now, election_timeout);
         }
         // Time the next batch if none is in flight, because log records may be waiting for a new segment file.
         let batch = durable + log.in_flight().max(1) as u64;
-        self.pending = is_busy.then(|| (batch, Fitness::stalls_at(now, election_timeout)));
+        self.timed_batch = is_busy.then(|| (batch, Fitness::stalls_at(now, election_timeout)));
         false
     }
 
@@ -60,12 +60,12 @@ impl DiskStall {
 
     /// Whether the disk is stalled, or lately was.
     pub(crate) fn is_recent(&self, now: Time) -> bool {
-        self.is_active() || now < self.recent_until
+        self.is_active() || now < self.cooldown_until
     }
 
     /// Returns when the write in flight must be checked next.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let (_, stalls_at) = self.pending.filter(|_| !self.is_active())?;
+        let (_, stalls_at) = self.timed_batch.filter(|_| !self.is_active())?;
         Some(stalls_at.min(self.check_at))
     }
 }

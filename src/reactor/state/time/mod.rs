@@ -1,41 +1,41 @@
-//! A replica's state for log time, the calendar date and key expiry.
+//! A replica's time state: the clock for entry timestamps, its offset from wall-clock time, and key expiry.
 
 use sunstar_base::{Index, Term, Time, WallTime};
 use sunstar_raft::hosting::LogClock;
 
-/// One replica's log clock, and its schedule for date checks and key expiry.
+/// A replica's clock for entry timestamps, and its schedule for wall-clock checks and key expiry.
 #[derive(Default)]
 pub(crate) struct GroupTime {
-    /// The term and the date offset at which this leader last scheduled a check of the calendar date.
+    /// The term and the group's wall-clock offset when this leader last scheduled a check against the members' clocks.
     pub last_date_check: Option<(Term, i64)>,
     /// The leader's state of expiring keys.
     pub expirer: Expirer,
-    /// The group's log time.
+    /// The clock from which the group's log entries get their timestamps.
     pub log_clock: LogClock,
-    /// The last pause of the node's clients.
+    /// The last `CLIENT PAUSE` on this node.
     pub client_pause: ClientPause,
 }
 
-/// A pause of the node's clients, during which a leader removes no keys by itself.
+/// A `CLIENT PAUSE` on this node, during which a leader does not expire or evict keys on its own.
 #[derive(Debug, Default)]
 pub(crate) struct ClientPause {
     pub until: Time,
-    /// The bytes of data that the group had when the pause began.
+    /// The bytes of data that the group had when `CLIENT PAUSE` began. Eviction does not go below this meanwhile.
     pub data_bytes: u64,
 }
 
 impl GroupTime {
-    /// Returns the local estimate of log time. A leader stamps entries with `Replica::log_time` instead.
+    /// Estimates the current time on the clock for entry timestamps. For new entries a leader uses `Replica::log_time`.
     pub(crate) fn estimate_log_time(&self, now: Time) -> WallTime {
         self.log_clock.read(now)
     }
 
-    /// Advances log time to `time`, unless it is further already.
+    /// Advances the clock for entry timestamps to `time`, unless it is already later.
     pub(crate) fn advance_log_time(&mut self, now: Time, time: WallTime) {
         self.log_clock.observe(now, time);
     }
 
-    /// Whether the local log time accounts for the duration of every outage.
+    /// Whether this replica's clock for entry timestamps includes all time that passed while the group was down.
     pub(crate) fn includes_outages(&self) -> bool {
         self.log_clock.has_counted
     }
@@ -56,7 +56,7 @@ pub(crate) struct Expirer {
     /// When the leader last failed to propose an expiry entry.
     pub failed_at: Option<Time>,
     /// Whether a read is waiting for an entry that removes an expired key.
-    pub is_awaited: bool,
+    pub has_waiting_read: bool,
     /// The index of this leader's last expiry entry. No other is proposed until it is applied.
     pub proposed_index: Index,
 }

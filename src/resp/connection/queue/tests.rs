@@ -8,11 +8,11 @@ use super::*;
 use crate::connection::pending::ReplyShape;
 
 /// Returns a view with three groups. The keys `a` and `d` share a group, and `b` is in another.
-fn three_group_view() -> View {
+fn three_group_view() -> TopologyView {
     let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], 3).expect("a map"));
-    View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
+    TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
 }
 
 fn new_write(key: &str, index: u64) -> Pending {
@@ -74,7 +74,11 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
 fn requeued_commands_keep_the_client_order() {
     let mut queue = Queue::default();
     for place in [5, 2, 9, 3] {
-        queue.requeue(new_write("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
+        queue.requeue(
+            new_write("a", place),
+            Slot::default(),
+            QueueReason::Refused(Rejection::DiskFull),
+        );
     }
     assert!(queue.iter().map(|it| it.pending.index).eq([2, 3, 5, 9]));
 }
@@ -83,6 +87,6 @@ fn requeued_commands_keep_the_client_order() {
 #[should_panic(expected = "wrong kind of burst")]
 fn requeueing_into_a_locked_batch_breaks_an_invariant() {
     let mut queue = queue_of_writes(["a"]);
-    queue.requeue(new_write("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
+    queue.requeue(new_write("a", 1), Slot::default(), QueueReason::Refused(Rejection::DiskFull));
     queue.check_invariants(true);
 }

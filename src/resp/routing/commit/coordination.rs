@@ -7,18 +7,18 @@ use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_kv::KeyCopyCache;
 
 use super::script_killer::ScriptKiller;
-use crate::node::{Settings, View};
+use crate::node::{Settings, TopologyView};
 use crate::protocol::MemoryCharge;
 use crate::stats::CrossGroupTotals;
 
 #[derive(Debug)]
 pub(crate) struct Coordination {
     /// How long a transaction waits for a locked slot.
-    pub(crate) timeout: Micros,
+    pub(crate) lock_timeout: Micros,
     random: RefCell<fastrand::Rng>,
     /// The number of lock conflicts per slot. The most contested slot is the best primary, as a primary is rarely locked.
     conflicts_by_slot: RefCell<BTreeMap<Slot, u64>>,
-    /// A zero-byte charge on the memory budget, from which the charges for trial runs at the gateway are created.
+    /// A zero-byte handle on the memory budget, used to account for transactions run on key copies at the gateway.
     pub(crate) empty_memory_charge: MemoryCharge,
     /// The last non-zero fencing number that each slot has reported.
     pub(crate) fencing_numbers: RefCell<BTreeMap<Slot, u64>>,
@@ -29,20 +29,25 @@ pub(crate) struct Coordination {
     totals: Cell<CrossGroupTotals>,
     /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
     pub(crate) supports_multi_slot: Cell<bool>,
-    /// The gateway's latest rules that allow trial runs. In a new cluster the gateway may fall back to version 1 while a
-    /// planned script waits for its commit. Under those rules the script would stop halfway, at its first newer command.
-    pub(crate) trial_rules: Cell<Rules>,
+    /// The rules of the last cluster version seen that lets the gateway run scripts on copies of their keys. In a new
+    /// cluster the gateway may fall back to version 1 while a planned script waits for its commit. Under those rules
+    /// the script would stop halfway, at its first newer command.
+    pub(crate) trial_run_rules: Cell<Rules>,
     pub(crate) script_killer: ScriptKiller,
-    /// The key copies that trial runs at the gateway share; `cache_charge` accounts for their memory.
+    /// Cached copies of keys, on which the gateway runs cross-group scripts; `key_cache_memory` accounts for their memory.
     pub(crate) key_copy_cache: KeyCopyCache,
-    cache_charge: RefCell<MemoryCharge>,
+    key_cache_memory: RefCell<MemoryCharge>,
 }
 
 impl Coordination {
-    pub(crate) fn new(settings: &Settings, view: &View, empty_memory_charge: MemoryCharge) -> Self {
+    pub(crate) fn new(
+        settings: &Settings,
+        view: &TopologyView,
+        empty_memory_charge: MemoryCharge,
+    ) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
         Self {
-            timeout: settings.command_timeout,
+            lock_timeout: settings.command_timeout,
             random,
             conflicts_by_slot: RefCell::default(),
             empty_memory_charge,
@@ -51,15 +56,15 @@ impl Coordination {
             last_start_time: Cell::default(),
             totals: Cell::default(),
             supports_multi_slot: Cell::default(),
-            trial_rules: Cell::new(Rules::NEWEST),
+            trial_run_rules: Cell::new(Rules::NEWEST),
             script_killer: ScriptKiller::default(),
             key_copy_cache: KeyCopyCache::default(),
-            cache_charge: RefCell::default(),
+            key_cache_memory: RefCell::default(),
         }
     }
 
-    pub(crate) fn charge_cache(&self) {
-        self.cache_charge
+    pub(crate) fn charge_key_cache(&self) {
+        self.key_cache_memory
             .replace(self.empty_memory_charge.new_charge(self.key_copy_cache.memory_bytes()));
     }
 
@@ -88,13 +93,14 @@ impl Coordination {
     pub(crate) fn next_start_time(&self, now: Time, wall: WallTime) -> WallTime {
         let (date, last) = (self.cluster_time(now).unwrap_or(wall).0, self.last_start_time.get());
         // Start times within one event-loop turn are made distinct, unless the clock was set back.
-        let start = if (date..date + self.timeout.0).contains(&last) { last + 1 } else { date };
+        let start =
+            if (date..date + self.lock_timeout.0).contains(&last) { last + 1 } else { date };
         self.last_start_time.set(start);
         WallTime(start)
     }
 
-    /// Chooses the most contested of `slots` as the primary, or the first if none has had a conflict. Ties go to the
-    /// lowest slot, so that transactions agree and do not lock each other's primary.
+    /// Chooses the primary slot, which decides a commit: that of `slots` with the most lock conflicts, or else the
+    /// first. Ties go to the lowest slot, so that transactions agree and do not lock each other's primary.
     pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts_by_slot.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));

@@ -23,21 +23,21 @@ use crate::protocol::{
 pub(crate) struct CommitDriver {
     coordination: Rc<Coordination>,
     coordinator: Coordinator<Rope, Failure>,
-    /// The current attempt's trial run at the gateway, with the charge for its memory.
+    /// The transaction's current run at the gateway on copies of its keys, with its share of the memory budget.
     trial_run: Option<(TrialRun, MemoryCharge)>,
-    /// The reads that check writes against cluster version 4's commit limits; set once slot ranges are prepared.
+    /// The extra reads that check that no write is too large for cluster version 4; set once slot ranges are prepared.
     size_probes: Option<SizeProbes>,
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
-    /// The groups in which the primary slot should be; empty if any will do.
+    /// The groups from which to choose the primary slot, whose log decides the transaction; empty if any will do.
     preferred_groups: Vec<GroupId>,
 }
 
-/// The work that a new commit is to run.
+/// The commands and options with which a cross-group transaction is started.
 pub(crate) struct CommitRequest<'a> {
-    /// The prefix with the script sources, and the call.
+    /// The encoded transaction to commit: a prefix with its scripts' source code, and its commands.
     pub(crate) call: (Vec<u8>, Rope),
-    /// The slots that the call is known to use.
+    /// The slots that the transaction is known to use.
     pub(crate) slots: &'a [Slot],
     /// The slot that must decide the transaction; `None` if any may.
     pub(crate) primary_slot: Option<Slot>,
@@ -48,11 +48,11 @@ pub(crate) struct CommitRequest<'a> {
 #[derive(Debug)]
 pub(crate) enum CommitClients {
     OneClient,
-    /// The work of one blocked client, which has waited since this time.
+    /// The retry of one client's blocking command, which has been blocked since this time.
     WokenClient(WallTime),
-    Batch,
+    SharedCommit,
     /// Several clients whose transactions may share no key, but all need the listed groups.
-    Unrelated(Vec<GroupId>),
+    UnrelatedTxns(Vec<GroupId>),
 }
 
 /// The gateway services that the transaction coordinator uses while it handles one event.
@@ -73,10 +73,11 @@ impl CommitDriver {
             CommitClients::WokenClient(since) => (since, true),
             _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
         };
-        let is_shared = matches!(clients, CommitClients::Batch | CommitClients::Unrelated(_));
+        let is_shared =
+            matches!(clients, CommitClients::SharedCommit | CommitClients::UnrelatedTxns(_));
         let start = Start { since, method, is_woken, is_shared };
         let preferred_groups =
-            if let CommitClients::Unrelated(common) = clients { common } else { Vec::new() };
+            if let CommitClients::UnrelatedTxns(common) = clients { common } else { Vec::new() };
         let mut trial_run = None;
         let shared = &coordination;
         let mut host = CoordinatorEnv {
@@ -112,7 +113,8 @@ impl CommitDriver {
     ) -> Option<CallResult> {
         let is_receipt =
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
-        // A trial run at the gateway keeps no prepare responses, and charges the budget itself for what it does keep.
+        // Count prepare responses against the memory budget, unless the transaction runs on key copies at the gateway:
+        // such a run keeps no responses, and accounts for its own memory.
         if is_receipt && self.trial_run.is_none() {
             outcome =
                 outcome.and_then(|receipt| steps.charge_reply(receipt, &mut self.reply_bytes));
@@ -170,7 +172,7 @@ impl CommitDriver {
         self.coordinator.give_up();
     }
 
-    /// Whether further work may join the transaction, because it has no locks and is about to begin again.
+    /// Whether the commit holds no locks and is about to restart, so that more transactions may join it.
     pub(crate) const fn is_about_to_retry(&self) -> bool {
         self.coordinator.is_yielding()
     }
@@ -218,7 +220,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn patience(&self) -> Micros {
-        self.shared.timeout
+        self.shared.lock_timeout
     }
 
     fn nonce(&mut self) -> u64 {
@@ -259,14 +261,14 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_bytes_max, .. } = self.steps;
+        let &mut Steps { bulk_len_max, call_bytes_max, .. } = self.steps;
         let setting = TrialRunConfig {
             nonce: it.nonce,
             primary_slot: it.home,
             slot_ranges: ranges.cloned(),
-            string_bytes_max: string_max,
+            string_bytes_max: bulk_len_max,
             call_bytes_max,
-            rules: self.shared.trial_rules.get(),
+            rules: self.shared.trial_run_rules.get(),
             cache: self.shared.key_copy_cache.clone(),
         };
         let trial = TrialRun::new(call.with_bytes(<[u8]>::to_vec), setting);
@@ -281,7 +283,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
         }
         let next = trial.resume(receipts, ResumeContext { now, has_locks, free_bytes });
         *charge = self.shared.empty_memory_charge.new_charge(trial.memory_bytes());
-        self.shared.charge_cache();
+        self.shared.charge_key_cache();
         if matches!(next, Cue::Done) {
             self.shared.update_totals(|it| it.reads += 1);
         }
@@ -299,7 +301,10 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
-        self.trial_run.as_mut().map(|(it, _)| it.release(has_committed)).unwrap_or_default()
+        self.trial_run
+            .as_mut()
+            .map(|(it, _)| it.release_key_copies(has_committed))
+            .unwrap_or_default()
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
@@ -307,7 +312,7 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn meets_locks_by_chance(&self) -> bool {
-        // Only a batch of unrelated transactions restricts the groups of its primary slot.
+        // `preferred_groups` is set only for a batch of unrelated transactions, whose lock conflicts are coincidental.
         !self.preferred_groups.is_empty()
     }
 

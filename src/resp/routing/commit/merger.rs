@@ -20,10 +20,10 @@ use std::rc::Rc;
 
 use sunstar_base::collections::{Map, Set};
 use sunstar_base::{ConnectionId, Slot, Time};
-use sunstar_kv::{KeyLock, LockMode, named_keys};
+use sunstar_kv::{KeyLock, LockMode, collect_declared_locks};
 use sunstar_txn::coordinator::Method;
 
-use super::batch::{Batch, BatchMember, Resource, SharedBatch};
+use super::batch::{BatchMember, Resource, SharedBatch, TxnBatch};
 use super::pool::CommitPool;
 use crate::connection::Pending;
 use crate::context::Context;
@@ -31,36 +31,37 @@ use crate::plan::Request;
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE};
 
-/// The maximum number of concurrent trial runs at the gateway. Each has a stack, and may have an interpreter.
+/// The maximum number of transactions that the gateway runs on copies of their keys at once (trial runs). Each has a
+/// stack, and may have a Lua interpreter.
 const TRIAL_RUNS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct CommitMerger {
-    /// The work that is in no batch yet, oldest first.
-    unbatched_work: Vec<BatchMember>,
-    /// The keys and pipelines that batches in flight use, each with its batch.
+    /// The cross-group transactions that are not batched into a commit yet, oldest first.
+    unbatched_txns: Vec<BatchMember>,
+    /// The batched commit in flight that uses each key or client pipeline.
     batch_by_resource: Map<Resource, SharedBatch>,
-    /// The keys and pipelines of decided batches that still have their locks, each with the number of such batches.
+    /// The keys and pipelines still locked by batched commits that are already decided, each with its count of batches.
     releasing_resources: Map<Resource, usize>,
     pool: CommitPool,
     /// The connections with batches that are suspended for an outage, each with the number of those batches.
     suspended_clients: Map<ConnectionId, usize>,
-    /// The number of batches in flight that may need a trial run at the gateway, excluding suspended ones.
+    /// The number of unsuspended batches in flight that the gateway may have to run on copies of their keys.
     trial_run_count: usize,
-    /// Work has been added since `take_batches` last looked at `unbatched_work`.
+    /// Whether a transaction was added, or a batch became overdue, since `take_batches` last looked at `unbatched_txns`.
     has_changed: bool,
-    pub(crate) events: Rc<BatchEvents>,
+    pub(crate) events: Rc<CommitEvents>,
 }
 
-/// The events of batches in flight that the merger has not handled yet.
+/// Progress reports from batched commits in flight, such as decisions and stalls, for the `CommitMerger` to handle.
 #[derive(Debug, Default)]
-pub(crate) struct BatchEvents {
-    pub(crate) decided_batches: RefCell<Vec<(Batch, CallResult)>>,
-    /// The batches that have a single member, and wait for a group that seems down.
+pub(crate) struct CommitEvents {
+    pub(crate) decided_batches: RefCell<Vec<(TxnBatch, CallResult)>>,
+    /// The batched commits that hold just one transaction, and wait for a group that seems down.
     pub(crate) stalled_batches: RefCell<Vec<SharedBatch>>,
-    /// The keys and pipelines of decided batches that have released their last lock.
+    /// The keys and client pipelines that are free again, because their batched commit has released its last lock.
     pub(crate) released_resources: RefCell<Vec<Resource>>,
-    /// A batch in flight accepts new members again, or no longer throttles unrelated transactions.
+    /// Whether a shared commit in flight accepts more transactions again, or no longer delays unrelated ones.
     pub(crate) has_open_batch: Cell<bool>,
 }
 
@@ -71,7 +72,8 @@ impl CommitMerger {
         let mut keys = Vec::with_capacity(work.slots.len());
         // Treat a script that runs at the gateway as using its whole slots, because scripts on one slot usually share
         // undeclared keys and would conflict. A script that runs in its group just waits for the locks.
-        if !call.with_bytes(|call| named_keys(call, &mut keys)) && work.method != Method::Delegated
+        if !call.with_bytes(|call| collect_declared_locks(call, &mut keys))
+            && work.method != Method::Delegated
         {
             keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
         }
@@ -81,37 +83,37 @@ impl CommitMerger {
             .collect();
         let may_pool = work.method == Method::Drafted
             && work.primary_slot.is_none()
-            && !work.slots.iter().any(|&slot| cx.seems_down(slot));
+            && !work.slots.iter().any(|&slot| cx.slot_seems_down(slot));
         let groups = (may_pool && cx.rules.prepares_groups()).then(|| {
             let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
             groups.sort_unstable();
             groups.dedup();
             groups
         });
-        self.unbatched_work.push(BatchMember {
+        self.unbatched_txns.push(BatchMember {
             queued_at: cx.now,
             job_id,
             step,
             pending,
             call,
-            work,
+            batching_info: work,
             resources,
             groups,
-            is_contested: false,
+            has_key_conflict: false,
             members_max: usize::MAX,
         });
         self.has_changed = true;
     }
 
     /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
-    pub(crate) fn is_releasing(&self, slots: &[Slot]) -> bool {
+    pub(crate) fn is_releasing_locks(&self, slots: &[Slot]) -> bool {
         let resource = |&slot| Resource::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
         !self.releasing_resources.is_empty()
             && slots.iter().any(|slot| self.releasing_resources.contains_key(&resource(slot)))
     }
 
     #[inline]
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn needs_batching(&self) -> bool {
         self.has_changed
             || !(self.batch_by_resource.is_empty() && self.suspended_clients.is_empty())
                 && self.events.has_batch_events()
@@ -120,7 +122,7 @@ impl CommitMerger {
     }
 
     /// Frees the keys of a stalled single-transaction batch for other connections, unless the batch has ended.
-    pub(crate) fn suspend(&mut self, batch: &mut Batch) {
+    pub(crate) fn suspend(&mut self, batch: &mut TxnBatch) {
         let ([member], false) = (&mut batch.members[..], batch.is_suspended) else { return };
         for resource in member.resources.drain(..) {
             self.batch_by_resource.remove(&resource);
@@ -139,7 +141,7 @@ impl CommitMerger {
     pub(crate) fn finish_batch(
         &mut self,
         cx: &Context,
-        batch: Batch,
+        batch: TxnBatch,
         outcome: CallResult,
     ) -> Vec<(BatchMember, CallResult)> {
         self.pool.record_decision(cx.now, &batch);
@@ -162,7 +164,7 @@ impl CommitMerger {
                     || it.resources.iter().any(|resource| stuck.contains(resource));
                 cx.now.since(it.queued_at).0 >= cx.settings.command_timeout.0 / 2 && is_behind
             };
-            let expired = self.unbatched_work.extract_if(.., has_timed_out);
+            let expired = self.unbatched_txns.extract_if(.., has_timed_out);
             timed_out.extend(expired.map(|it| (it, Err(Refusal::QueueTimeout.into()))));
         }
         let mut outcomes = batch.split_outcome(outcome);
@@ -179,17 +181,16 @@ impl CommitMerger {
     /// 1, 2, 4 and so on, so that one which must run alone does not force a separate commit on all others.
     fn requeue_pipelined(&mut self, members: &mut Vec<(BatchMember, CallResult)>) {
         let mut counts = Map::<_, usize>::default();
-        for member in members.iter().map(|it| &it.0).chain(&self.unbatched_work) {
+        for member in members.iter().map(|it| &it.0).chain(&self.unbatched_txns) {
             *counts.entry(member.pending.connection).or_default() += 1;
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
         let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
         let limit = |((it, _), members_max)| BatchMember { members_max, groups: None, ..it };
-        self.unbatched_work.splice(..0, ordered.zip(sizes).map(limit));
+        self.unbatched_txns.splice(..0, ordered.zip(sizes).map(limit));
     }
 
-    /// Batches the waiting work that can start, and returns the new batches. Later work cannot overtake work that still
-    /// waits.
+    /// Batches the queued transactions that can start, and returns the new batches. None overtakes one that still waits.
     pub(crate) fn take_batches(&mut self, now: Time) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_open_batch.set(false);
@@ -199,15 +200,16 @@ impl CommitMerger {
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.pool.begin_batching();
-        for mut member in std::mem::take(&mut self.unbatched_work) {
+        for mut member in std::mem::take(&mut self.unbatched_txns) {
             if !self.suspended_clients.is_empty()
                 && self.suspended_clients.contains_key(&member.pending.connection)
             {
-                self.unbatched_work.push(member);
+                self.unbatched_txns.push(member);
                 continue;
             }
             let needs = &member.resources;
-            member.is_contested = member.is_contested || self.is_contested(needs, &wanted);
+            member.has_key_conflict =
+                member.has_key_conflict || self.has_key_conflict(needs, &wanted);
             let mut shared =
                 needs.iter().filter_map(|resource| self.batch_by_resource.get(resource));
             let found = shared.next().cloned();
@@ -215,9 +217,9 @@ impl CommitMerger {
                 batch.borrow().accepts_member(&member)
                     && shared.all(|other| Rc::ptr_eq(other, batch))
             };
-            let may_rehearse = member.work.method.may_rehearse();
+            let may_rehearse = member.batching_info.method.may_rehearse();
             let is_early = may_rehearse && self.trial_run_count >= TRIAL_RUNS_MAX
-                || member.work.method == Method::Rehearsed
+                || member.batching_info.method == Method::Rehearsed
                     && needs.iter().any(|resource| self.releasing_resources.contains_key(resource));
             if found.as_ref().is_none_or(fits)
                 && !is_early
@@ -233,23 +235,23 @@ impl CommitMerger {
                 batch.add(member);
             } else {
                 wanted.extend(needs.iter().copied());
-                self.unbatched_work.push(member);
+                self.unbatched_txns.push(member);
             }
         }
         batches
     }
 
-    /// Whether a batch has one of these keys, or older work waits for one.
-    fn is_contested(&self, needs: &[Resource], wanted: &Set<Resource>) -> bool {
+    /// Whether a batched commit uses one of the keys in `needs`, or an older transaction waits for one.
+    fn has_key_conflict(&self, needs: &[Resource], wanted: &Set<Resource>) -> bool {
         let mut keys = needs.iter().filter(|resource| matches!(resource, Resource::Key(_)));
         keys.any(|key| self.batch_by_resource.contains_key(key) || wanted.contains(key))
     }
 
-    /// Returns a pooled or empty batch for work that shares no key with any batch, or `None` if the work must wait.
+    /// Returns an existing or new batch for a transaction that shares no key with any batch; `None` if it must wait.
     fn find_batch(&mut self, now: Time, member: &BatchMember) -> Option<SharedBatch> {
         match &member.groups {
             Some(groups) => self.pool.find_batch(now, member, groups),
-            None => Some(Batch::open(None)),
+            None => Some(TxnBatch::open(None)),
         }
     }
 
@@ -266,7 +268,7 @@ impl CommitMerger {
     }
 }
 
-impl BatchEvents {
+impl CommitEvents {
     fn has_batch_events(&self) -> bool {
         self.has_open_batch.get()
             || !self.decided_batches.borrow().is_empty()

@@ -11,4 +11,4 @@ mod size_probes;
 pub(super) use batch::{JoinPolicy, Resource, SharedBatch};
 pub(super) use coordination::Coordination;
 pub(super) use driver::{CommitClients, CommitDriver, CommitRequest};
-pub(super) use merger::{BatchEvents, CommitMerger};
+pub(super) use merger::{CommitEvents, CommitMerger};

@@ -16,13 +16,14 @@ use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_txn::coordinator::Method;
 
-use super::batch::{Batch, BatchMember, PoolState, SharedBatch};
+use super::batch::{BatchMember, PooledBatchState, SharedBatch, TxnBatch};
 
 /// The maximum weight (about its number of keys) of a batch of unrelated transactions. Heavier batches save little more.
 const POOLED_WEIGHT_MAX: usize = 256;
 
-/// A transaction waits if its groups average more batches in flight than this. Full or delayed batches do not count.
-const BATCHES_AHEAD_MAX: usize = 1;
+/// The mean number of batched commits in flight per group above which a new transaction on those groups waits. Full or
+/// delayed batches do not count.
+const BATCHES_PER_GROUP_MAX: usize = 1;
 
 /// A batch is overdue after this time, plus `OVERDUE_FACTOR` times the mean batch duration.
 const OVERDUE_BASE_TIME: Micros = Micros::from_millis(200);
@@ -33,11 +34,11 @@ const DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct CommitPool {
-    /// The batches that are not overdue, oldest first. Those decided since `begin_batching` have no `pool_state`.
+    /// The batched commits that are not overdue, oldest first. Any decided since `begin_batching` has no `pool_state`.
     batches: VecDeque<SharedBatch>,
     /// For each group, the unstarted batch whose transactions all need that group.
     unstarted: Map<GroupId, SharedBatch>,
-    /// For each group, the number of its batches that count against `BATCHES_AHEAD_MAX`.
+    /// For each group, the number of its batches that count against `BATCHES_PER_GROUP_MAX`.
     in_flight: Map<GroupId, usize>,
     batch_weight_max: usize,
     /// A moving average of the time from a batch's start to its decision.
@@ -58,7 +59,7 @@ impl CommitPool {
         self.in_flight.clear();
         self.batches.retain(|batch| {
             let Some(pool) = &batch.borrow().pool_state else { return false };
-            for &group in pool.groups.iter().filter(|_| pool.counts_toward_limit) {
+            for &group in pool.groups.iter().filter(|_| pool.counts_as_in_flight) {
                 *self.in_flight.entry(group).or_default() += 1;
             }
             true
@@ -77,7 +78,7 @@ impl CommitPool {
             let mut batch = shared.borrow_mut();
             let pool = batch.pool_state.as_ref();
             let is_alike = pool.is_some_and(|it| it.common_groups == groups && it.groups == groups);
-            if !is_alike && (member.is_contested || batch.is_contested()) {
+            if !is_alike && (member.has_key_conflict || batch.has_key_conflict()) {
                 continue;
             }
             let fits = batch.commit_method == Method::Drafted
@@ -97,35 +98,34 @@ impl CommitPool {
             for closed in &pool.common_groups {
                 self.unstarted.remove(closed);
             }
-            pool.counts_toward_limit = false;
+            pool.counts_as_in_flight = false;
             for &used in &pool.groups {
                 self.in_flight.entry(used).and_modify(|count| *count -= 1);
             }
         }
         let ahead: usize = groups.iter().filter_map(|group| self.in_flight.get(group)).sum();
-        // Limit the wait, because other work whose groups are mostly idle keeps starting, and could starve this
-        // transaction.
-        if !member.is_contested
-            && ahead > BATCHES_AHEAD_MAX * groups.len()
+        // Limit the wait, because transactions on mostly idle groups keep starting, and could starve this one.
+        if !member.has_key_conflict
+            && ahead > BATCHES_PER_GROUP_MAX * groups.len()
             && now.since(member.queued_at) <= self.mean_duration
         {
             return None;
         }
-        let mut pool = PoolState {
+        let mut pool = PooledBatchState {
             started_at: now,
             common_groups: groups.to_vec(),
             weight_max: self.batch_weight_max,
-            counts_toward_limit: true,
-            ..PoolState::default()
+            counts_as_in_flight: true,
+            ..PooledBatchState::default()
         };
         self.add_groups(&mut pool, groups);
-        let batch = Batch::open(Some(pool));
+        let batch = TxnBatch::open(Some(pool));
         self.unstarted.extend(groups.iter().map(|&group| (group, batch.clone())));
         self.batches.push_back(batch.clone());
         Some(batch)
     }
 
-    fn add_groups(&mut self, pool: &mut PoolState, groups: &[GroupId]) {
+    fn add_groups(&mut self, pool: &mut PooledBatchState, groups: &[GroupId]) {
         for &group in groups {
             if let Err(at) = pool.groups.binary_search(&group) {
                 pool.groups.insert(at, group);
@@ -134,13 +134,13 @@ impl CommitPool {
         }
     }
 
-    /// Updates the mean duration and the weight limit from a decided batch.
-    pub(super) fn record_decision(&mut self, now: Time, batch: &Batch) {
+    /// Updates the mean commit duration and the adaptive batch size limit, once a batch's commit is decided.
+    pub(super) fn record_decision(&mut self, now: Time, batch: &TxnBatch) {
         let Some(pool) = &batch.pool_state else { return };
         let took = now.since(pool.started_at).min(DURATION_SAMPLE_MAX);
         self.mean_duration = Micros((7 * self.mean_duration.0 + took.0) / 8);
         if pool.has_restarted && pool.has_unrelated_txns {
-            // Halve the weight limit that this batch started with, so that concurrent batches halve it only once.
+            // Halve the batch size limit as of this batch's start, so that concurrent batches halve it only once.
             self.batch_weight_max = self.batch_weight_max.min(pool.weight_max / 2);
         } else if !pool.has_restarted {
             self.batch_weight_max =
@@ -155,7 +155,7 @@ impl CommitPool {
         Some(start + Micros(OVERDUE_BASE_TIME.0 + OVERDUE_FACTOR * self.mean_duration.0))
     }
 
-    /// Marks the batches that have become late, and returns whether there are any.
+    /// Marks the batched commits that take much longer than average as overdue. Returns whether it marked any.
     pub(super) fn mark_overdue_batches(&mut self, now: Time) -> bool {
         let count = self.batches.len();
         while self.deadline().is_some_and(|at| at <= now)

@@ -16,7 +16,7 @@ const KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 const KILL_REQUEST_TTL: Micros = Micros::from_millis(250);
 
 /// How many `KILL`s are remembered. One that is forgotten while it waits counts as new.
-const KILLS_MAX: usize = 64;
+const RECENT_KILLS_MAX: usize = 64;
 
 /// Names a `KILL`: its client's ID, and when it began by its own node's clock.
 type KillId = (u64, u64);
@@ -32,13 +32,14 @@ pub(crate) struct ScriptKiller {
 }
 
 impl ScriptKiller {
-    /// Returns when this core first received a `KILL`. A time derived from the sender's would vary with message delays.
+    /// Returns when this core first received a `SCRIPT KILL`. A time derived from the sender's would vary with message
+    /// delays.
     pub(crate) fn kill_received_at(&self, kill: KillId, now: Time) -> Time {
         let mut kills = self.recent_kills.borrow_mut();
         if let Some(&(_, at)) = kills.iter().find(|it| it.0 == kill) {
             return at;
         }
-        kills.truncate(KILLS_MAX - 1);
+        kills.truncate(RECENT_KILLS_MAX - 1);
         kills.push_front((kill, now));
         now
     }
@@ -64,7 +65,7 @@ impl ScriptKiller {
         is_due
     }
 
-    /// Returns the reply of a finished trial run, and records whether its script was stopped without a retry.
+    /// Returns the reply of a script that ran at the gateway, and records if it was stopped without a retry.
     pub(super) fn take_reply(
         &self,
         trial: TrialRun,

@@ -31,7 +31,7 @@ const PFMERGE_KEYS_MAX: usize = 2_000;
 /// The commands that measure a key's number of elements. Only the one for the key's type succeeds.
 const LENGTH_PROBES: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
 
-/// The size probes of one transaction: for each slot range, the roles of its latest requests.
+/// Records, per slot range, which of a transaction's latest requests are reads added to check the size of a write.
 #[derive(Debug, Default)]
 pub(super) struct SizeProbes(BTreeMap<Slot, Vec<RequestRole>>);
 
@@ -39,42 +39,45 @@ pub(super) struct SizeProbes(BTreeMap<Slot, Vec<RequestRole>>);
 enum RequestRole {
     /// A request of the transaction itself, not a size probe.
     Original,
-    /// A request of the transaction itself, whose arguments alone exceed the size limits.
+    /// One of the transaction's own commands, whose arguments alone exceed cluster version 4's limits on a commit.
     TooLarge,
-    Probe,
-    /// The last size probe of a series. The sum of the series' replies must not exceed this number.
-    LastProbe(i64),
+    SizeCheck,
+    /// The last of the reads that measure a write's size. The sum of their replies must not exceed this limit.
+    LastSizeCheck(i64),
 }
 
 /// The requests for one slot range, each encoded as an argument.
 #[derive(Default)]
-struct RangeRequests {
+struct SlotRangeRequests {
     bytes: Vec<u8>,
     roles: Vec<RequestRole>,
 }
 
 impl SizeProbes {
-    /// Rewrites a step's response for the coordinator: adds size probes to requests, and strips their replies.
+    /// Rewrites a group's response before the coordinator sees it: adds reads that measure the size of writes to the
+    /// requests that it lists, and strips those reads' replies.
     pub(super) fn rewrite_response(&mut self, slot: Slot, answer: SharedBytes) -> CallResult {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
-                let probed: Vec<_> =
-                    needs.iter().map(|it| (it.0, RangeRequests::with_probes(it.1))).collect();
+                let probed: Vec<_> = needs
+                    .iter()
+                    .map(|it| (it.0, SlotRangeRequests::with_size_checks(it.1)))
+                    .collect();
                 let needs = probed.iter().map(|(slot, it)| (*slot, &it.bytes[..])).collect();
                 let answer = Answer::Needs(fence, needs).to_bytes();
                 self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.roles)));
                 Ok(answer.into())
             }
             (Some(Answer::Receipt(receipt)), Some(roles)) => {
-                Ok(without_probes(receipt, roles).ok_or(Refusal::TooLargeToCommit)?.into())
+                Ok(strip_size_checks(receipt, roles).ok_or(Refusal::TooLargeToCommit)?.into())
             }
             _ => Ok(answer),
         }
     }
 }
 
-impl RangeRequests {
-    fn with_probes(mut own: &[u8]) -> Self {
+impl SlotRangeRequests {
+    fn with_size_checks(mut own: &[u8]) -> Self {
         let mut requests = Self::default();
         while let Some(request) = take_argument(&mut own) {
             requests.add(request);
@@ -101,30 +104,33 @@ impl RangeRequests {
         match command.id {
             Id::FLUSHALL | Id::FLUSHDB => {
                 let count = |it| Scope::of(it).around(&call_of(["KEYSPACE", "DBSIZE"]));
-                self.add_probes(&(0..DATABASES).map(count).collect::<Vec<_>>(), FLUSHED_KEYS_MAX);
+                self.add_size_checks(
+                    &(0..DATABASES).map(count).collect::<Vec<_>>(),
+                    FLUSHED_KEYS_MAX,
+                );
             }
             Id::PFMERGE if args.len() > PFMERGE_KEYS_MAX => {
                 return self.push(request, RequestRole::TooLarge);
             }
             id if may_exceed_limits(id) => {
-                self.add_probes(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
-                self.add_probes(&per_key(&[&["MEMORY", "USAGE"]]), WRITE_BYTES_MAX);
+                self.add_size_checks(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
+                self.add_size_checks(&per_key(&[&["MEMORY", "USAGE"]]), WRITE_BYTES_MAX);
             }
             _ => {}
         }
         self.push(request, RequestRole::Original);
         // `RESTORE` is how `RENAME`, `COPY` and others bring a value to another slot.
         if command.id == Id::RESTORE {
-            self.add_probes(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
+            self.add_size_checks(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
         }
     }
 
-    fn add_probes(&mut self, probes: &[Vec<u8>], sum_max: i64) {
+    fn add_size_checks(&mut self, probes: &[Vec<u8>], sum_max: i64) {
         let Some((last, others)) = probes.split_last() else { return };
         for probe in others {
-            self.push(probe, RequestRole::Probe);
+            self.push(probe, RequestRole::SizeCheck);
         }
-        self.push(last, RequestRole::LastProbe(sum_max));
+        self.push(last, RequestRole::LastSizeCheck(sum_max));
     }
 
     fn push(&mut self, request: &[u8], role: RequestRole) {
@@ -142,8 +148,8 @@ const fn may_exceed_limits(id: Id) -> bool {
         || matches!(id, Id::ZREMRANGEBYLEX | Id::ZREMRANGEBYRANK | Id::ZREMRANGEBYSCORE)
 }
 
-/// Strips the probes' replies from a slot range's response. Returns `None` if they show that a write is too large.
-fn without_probes(receipt: &[u8], roles: &[RequestRole]) -> Option<Vec<u8>> {
+/// Strips the replies of the added size checks from a response. Returns `None` if they show that a write is too large.
+fn strip_size_checks(receipt: &[u8], roles: &[RequestRole]) -> Option<Vec<u8>> {
     let (slot, mut rest) = receipt.split_at_checked(size_of::<u16>())?;
     let (mut answer, mut sum) = (Answer::Receipt(slot).to_bytes(), 0);
     let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
@@ -158,7 +164,7 @@ fn without_probes(receipt: &[u8], roles: &[RequestRole]) -> Option<Vec<u8>> {
             (_, [b':', digits @ ..]) => sum += decimal::read(digits.trim_ascii_end())?,
             _ => {}
         }
-        if let RequestRole::LastProbe(sum_max) = *role
+        if let RequestRole::LastSizeCheck(sum_max) = *role
             && std::mem::take(&mut sum) > sum_max
         {
             return None;

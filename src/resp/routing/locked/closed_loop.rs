@@ -19,7 +19,8 @@ use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Debug, Default)]
 pub(super) struct ClosedLoopClients {
-    /// The connections for which the next pipeline lock is delayed, each with its deadline. Some may have closed since.
+    /// The connections whose next pipelines the core awaits before it requests key locks, each with its deadline. Some
+    /// may have closed since.
     deadlines: BTreeMap<ConnectionId, Time>,
 }
 
@@ -33,7 +34,7 @@ impl ClosedLoopClients {
         earliest.filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
     }
 
-    /// Records that a connection's commands were sent under a lock, and should be answered by `until`.
+    /// Records that a pipeline was sent under key locks, so that the next lock can wait for its client until `until`.
     pub(super) fn begin_round(&mut self, state: &mut Connection, until: Time) {
         if state.batch.pacing.is_closed_loop() {
             state.batch.pacing.awaited_phase = Some(ClientPhase::Running);
@@ -41,8 +42,8 @@ impl ClosedLoopClients {
         }
     }
 
-    /// Records the end of a connection's round. `deadline`: when its next input is due, if its batch has ended too.
-    /// Returns whether the next lock was waiting for this round.
+    /// Records that a connection's sent commands are answered. `deadline`: when its next input is due, if its pipeline
+    /// has ended too. Returns whether the core was delaying its next key lock request for these commands.
     pub(super) fn end_round(&mut self, state: &mut Connection, deadline: Option<Time>) -> bool {
         let was_awaited = state.batch.pacing.awaited_phase.take().is_some();
         // Do not wait for input from a client that is paused or disconnected.

@@ -13,10 +13,10 @@ use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, LockOp};
 
-use super::wakeup_keys::{may_wake_waiter, reused_keys};
-use crate::connection::{Pending, Queue, Reason, ReplyShape, SequencerCall};
+use super::wakeup_keys::{may_wake_waiter, repeated_wakeup_keys};
+use crate::connection::{Pending, Queue, QueueReason, ReplyShape, SequencerCall};
 use crate::context::Context;
-use crate::node::View;
+use crate::node::TopologyView;
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
 
@@ -34,21 +34,21 @@ const GRANT_TIMEOUT: Micros = Micros::from_secs(1);
 pub(super) struct PipelineLock {
     nonce: u64,
     /// The lock's ticket in the groups' lock queues; `None` if it is requested without queueing.
-    pub(super) ticket: Option<u64>,
-    phase: Phase,
-    start: Time,
+    pub(super) queue_ticket: Option<u64>,
+    phase: LockPhase,
+    started_at: Time,
     pending_replies: usize,
     /// When the current phase times out, and the lock proceeds with the responses received so far.
     deadline: Time,
     /// The connections that share the lock, each with one index into `groups` per command.
-    pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
+    pub(super) connections: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
     call_bytes: usize,
     groups: Vec<GroupLock>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum LockPhase {
     Queued,
     Acquiring,
     Running,
@@ -59,7 +59,7 @@ struct GroupLock {
     /// The group that locks these keys: first as the shard map predicts, then the one that actually responded.
     group: GroupId,
     /// The slot in which the group stores its record of this lock.
-    record_slot: Slot,
+    lock_record_slot: Slot,
     keys: Vec<KeyLock>,
     /// The keys on which a push may wake a blocked client. Once the lock is requested, only keys used more than once
     /// remain.
@@ -74,18 +74,18 @@ struct GroupLock {
 }
 
 impl PipelineLock {
-    pub(super) fn new(nonce: u64, ticket: Option<u64>) -> Self {
-        let (start, pending_replies, deadline, members, keys, call_bytes, groups) =
+    pub(super) fn new(nonce: u64, queue_ticket: Option<u64>) -> Self {
+        let (started_at, pending_replies, deadline, connections, keys, call_bytes, groups) =
             Default::default();
-        let phase = if ticket.is_some() { Phase::Queued } else { Phase::Acquiring };
+        let phase = if queue_ticket.is_some() { LockPhase::Queued } else { LockPhase::Acquiring };
         Self {
             nonce,
-            ticket,
+            queue_ticket,
             phase,
-            start,
+            started_at,
             pending_replies,
             deadline,
-            members,
+            connections,
             keys,
             call_bytes,
             groups,
@@ -95,54 +95,54 @@ impl PipelineLock {
     /// Adds the next `count` commands of a pipeline if they fit the lock's limits, and returns whether they do.
     pub(super) fn try_add_commands(
         &mut self,
-        view: &View,
+        view: &TopologyView,
         connection: ConnectionId,
         queue: &Queue,
         count: usize,
     ) -> bool {
         let commands = queue.iter().take(count);
         let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
-        if !self.members.is_empty()
+        if !self.connections.is_empty()
             && (keys > KeyLock::LIST_MAX || self.call_bytes >= LOCKED_BYTES_MAX)
         {
             return false;
         }
         let parts = commands.map(|command| {
-            let (record_slot, group) = (command.slot, view.group_of(command.slot));
+            let (lock_record_slot, group) = (command.slot, view.group_of(command.slot));
             let at = self.groups.iter().position(|part| part.group == group).unwrap_or_else(|| {
-                self.groups.push(GroupLock { group, record_slot, ..GroupLock::default() });
+                self.groups.push(GroupLock { group, lock_record_slot, ..GroupLock::default() });
                 self.groups.len() - 1
             });
             self.groups[at].keys.extend_from_slice(queue.keys_of(command));
             if may_wake_waiter(command.pending.command) {
                 self.groups[at].wakeup_keys.extend_from_slice(queue.keys_of(command));
             }
-            self.call_bytes += queue.call_of(command).len();
+            self.call_bytes += queue.encoded_command(command).len();
             at
         });
         let parts = parts.collect();
-        self.members.push((connection, parts));
+        self.connections.push((connection, parts));
         self.keys = keys;
         true
     }
 
-    /// Sends the calls of the current phase, one to each group.
+    /// Sends each group a request to join its lock queue or to lock its keys, depending on the phase.
     pub(super) fn send_requests(&mut self, cx: &mut Context) {
-        (self.start, self.deadline, self.pending_replies) =
+        (self.started_at, self.deadline, self.pending_replies) =
             (cx.now, cx.now + GRANT_TIMEOUT, self.groups.len());
-        let ticket = self.ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
+        let ticket = self.queue_ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
         for (part, at) in self.groups.iter_mut().zip(0..) {
-            // A queued lock sends requests twice, and its keys need deduplicating only the first time.
-            if self.phase == Phase::Queued || self.ticket.is_none() {
+            // A lock that first joins the lock queues sends its keys twice; deduplicate them only the first time.
+            if self.phase == LockPhase::Queued || self.queue_ticket.is_none() {
                 part.wakeup_keys =
-                    reused_keys(&mut part.keys, std::mem::take(&mut part.wakeup_keys));
+                    repeated_wakeup_keys(&mut part.keys, std::mem::take(&mut part.wakeup_keys));
                 KeyLock::normalize(&mut part.keys);
             }
             let (mut keys, mut wakeups) = (Vec::new(), Vec::new());
             KeyLock::write_list(&part.keys, &mut keys);
             KeyLock::write_list(&part.wakeup_keys, &mut wakeups);
             let (call, shape) = match self.phase {
-                Phase::Queued => (
+                LockPhase::Queued => (
                     LockOp::QueueForLock.encode(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
                     SequencerCall::JoinLockQueue(self.nonce),
                 ),
@@ -151,12 +151,12 @@ impl PipelineLock {
                     SequencerCall::Lock(self.nonce, at),
                 ),
             };
-            let slot = part.record_slot;
+            let slot = part.lock_record_slot;
             let sent = cx
                 .submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
             let pending = Pending {
                 shape: ReplyShape::ToSequencer(shape),
-                ..cx.clientless_call(AccessMode::Write.on_slot(slot))
+                ..cx.background_pending(AccessMode::Write.on_slot(slot))
             };
             cx.put_in_flight(sent.expect("its keys are few"), pending);
         }
@@ -166,53 +166,55 @@ impl PipelineLock {
     pub(super) fn handle_outcome(&mut self, call: SequencerCall, outcome: &Outcome<'_>, now: Time) {
         self.pending_replies -= usize::from(matches!(
             (self.phase, call),
-            (Phase::Queued, SequencerCall::JoinLockQueue(_))
-                | (Phase::Acquiring, SequencerCall::Lock(..))
+            (LockPhase::Queued, SequencerCall::JoinLockQueue(_))
+                | (LockPhase::Acquiring, SequencerCall::Lock(..))
         ));
-        if let (Phase::Acquiring, SequencerCall::Lock(_, at), Outcome::Applied(applied)) =
+        if let (LockPhase::Acquiring, SequencerCall::Lock(_, at), Outcome::Applied(applied)) =
             (self.phase, call, outcome)
         {
             let part = &mut self.groups[at as usize];
             part.group = applied.place.group;
             part.refused_keys =
                 applied.value.strip_prefix(ACQUIRED_PREFIX).and_then(KeyLock::read_list);
-            let grace = Micros(GRANT_GRACE_BASE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0);
+            let grace =
+                Micros(GRANT_GRACE_BASE.0 + GRANT_GRACE_FACTOR * now.since(self.started_at).0);
             self.deadline = self.deadline.min(now + grace);
         }
     }
 
     /// Starts the next phase once all groups have responded or timed out. Returns whether to send the commands now.
     pub(super) fn advance(&mut self, cx: &mut Context) -> bool {
-        if self.phase == Phase::Running || self.pending_replies > 0 && cx.now < self.deadline {
+        if self.phase == LockPhase::Running || self.pending_replies > 0 && cx.now < self.deadline {
             return false;
         }
-        if self.phase == Phase::Queued {
-            self.phase = Phase::Acquiring;
+        if self.phase == LockPhase::Queued {
+            self.phase = LockPhase::Acquiring;
             self.send_requests(cx);
             return false;
         }
-        self.phase = Phase::Running;
+        self.phase = LockPhase::Running;
         true
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        (self.phase != Phase::Running).then_some(self.deadline)
+        (self.phase != LockPhase::Running).then_some(self.deadline)
     }
 
     /// Returns the time until which the core's next lock waits for this lock's release, so that it finds its keys free.
     /// The limit keeps a slow group from stalling pipelines that do not need it.
-    pub(super) fn blocks_next_until(&self) -> Option<Time> {
+    pub(super) fn delays_next_lock_until(&self) -> Option<Time> {
         let has_answer = self.groups.iter().any(|part| part.refused_keys.is_some());
-        (self.phase != Phase::Running).then_some(if has_answer {
+        (self.phase != LockPhase::Running).then_some(if has_answer {
             self.deadline
         } else {
-            self.start + GRANT_GRACE_BASE
+            self.started_at + GRANT_GRACE_BASE
         })
     }
 
     /// Returns how long other pipelines wait for the commands under this lock, which was granted at `now`.
     pub(super) fn round_timeout(&self, now: Time) -> Micros {
-        Micros(GRANT_GRACE_FACTOR * now.since(self.start).0).min(self.deadline.since(self.start))
+        Micros(GRANT_GRACE_FACTOR * now.since(self.started_at).0)
+            .min(self.deadline.since(self.started_at))
     }
 
     pub(super) const fn group_count(&self) -> usize {
@@ -220,7 +222,7 @@ impl PipelineLock {
     }
 
     /// Truncates `parts` (one per command) at the first command whose lock was refused; counts those kept as in flight.
-    pub(super) fn admit_granted(
+    pub(super) fn keep_granted_commands(
         &mut self,
         cx: &Context,
         queue: &Queue,
@@ -236,7 +238,8 @@ impl PipelineLock {
                     || is_planted(PlantedBug::ClaimsIgnored)
             });
             if !is_granted
-                || is_logged && matches!(command.reason, Reason::Locked { may_log_read: false })
+                || is_logged
+                    && matches!(command.reason, QueueReason::Locked { may_log_read: false })
             {
                 break;
             }
@@ -257,11 +260,11 @@ impl PipelineLock {
 
     /// Releases the lock in each group where the release cannot overtake a command. Returns whether all are released.
     pub(super) fn release(&mut self, cx: &mut Context) -> bool {
-        for part in self.groups.iter_mut().filter(|_| self.phase == Phase::Running) {
+        for part in self.groups.iter_mut().filter(|_| self.phase == LockPhase::Running) {
             if (!part.delays_release || part.in_flight == 0)
                 && !std::mem::replace(&mut part.is_released, true)
             {
-                cx.send_unawaited(part.record_slot, &Kind::Release.of_claim(self.nonce));
+                cx.fire_and_forget(part.lock_record_slot, &Kind::Release.of_claim(self.nonce));
             }
         }
         self.groups.iter().all(|part| part.is_released)

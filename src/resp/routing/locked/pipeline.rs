@@ -1,4 +1,4 @@
-//! One connection's locked batch: chooses how to send its next commands so that they keep their order.
+//! One connection's pipeline across groups: chooses how to send its next commands so that they keep their order.
 
 use std::collections::VecDeque;
 
@@ -14,9 +14,9 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{CallResult, Failure};
 
 /// The maximum number of single-slot command sequences that are sent one by one, which is hardly slower than a lock.
-const SERIAL_SEQUENCES_MAX: usize = 3;
+const LOCK_FREE_RUNS_MAX: usize = 3;
 
-pub(super) type Results = Vec<(Pending, CallResult)>;
+pub(super) type CommandResults = Vec<(Pending, CallResult)>;
 
 /// How a pipeline's next commands are sent, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,24 +32,24 @@ pub(super) enum SendStrategy {
 /// The state of one connection's lock-ordered pipeline, apart from its queued commands.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
-    /// How many calls of this round have no outcome.
+    /// The number of the pipeline's requests that were sent in this round and are not answered yet.
     pub(super) in_flight: usize,
-    /// Whether an earlier round has executed any command.
+    /// Whether any of this pipeline's commands was executed in an earlier round of sending.
     has_progressed: bool,
     /// The number of consecutive lock requests that were granted for only a few of the pipeline's commands.
     lock_refusals: u8,
     /// How many runs of same-slot commands to send without locks, after locking failed even through the lock queues.
-    unlocked_sequences: usize,
+    lock_free_runs_left: usize,
     /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
     has_outdated_group: bool,
-    /// The commands that this round has taken from the queue, as they were admitted.
+    /// The reply state of each pipelined command that was dequeued and sent in this round.
     sent_commands: Vec<Pending>,
-    /// The nonce of this round's lock, and for each sent command the index of the group lock that covers it.
+    /// The nonce of the key lock that covers the commands in flight, and each command's group index in that lock.
     lock: Option<(u64, Vec<usize>)>,
     /// The numbers of optimistic reads that this round has sent and accepted. Unaccepted ones stay in the queue.
     reads_sent: usize,
     reads_accepted: usize,
-    /// The optimistic reads that may still be accepted.
+    /// The reads sent without locks whose replies may still pass validation.
     pending_reads: VecDeque<OptimisticRead>,
 }
 
@@ -57,25 +57,25 @@ pub(super) struct Pipeline {
 #[derive(Debug)]
 struct OptimisticRead {
     /// The read's group, and a log index that it had committed before any read of this round was sent.
-    baseline_entry: (GroupId, Index),
+    committed_before_send: (GroupId, Index),
     /// The keyspace hits and misses that the read has reported, packed into one number.
     hits_and_misses: i64,
     reply: Option<CallResult>,
 }
 
 impl Pipeline {
-    /// Returns a command of this round, with its lock's nonce and the index of the group lock that covers it.
+    /// Returns the sent command at index `at`, with its pipeline lock's nonce and its group's index in that lock.
     pub(super) fn sent_command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
         (self.sent_commands[at], self.lock.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
     }
 
-    /// Whether the next lock must wait in the groups' lock queues. That takes three round trips and is rarely shared,
-    /// so a single refusal, usually a coincidence, does not trigger it.
+    /// Whether the pipeline was refused its key locks so often that it must now wait in the groups' lock queues. That
+    /// takes three round trips and is rarely shared, so a single refusal, usually a coincidence, does not trigger it.
     pub(super) const fn is_starved(&self) -> bool {
         self.lock_refusals >= 2
     }
 
-    /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
+    /// Chooses whether the next queued commands are sent with key locks. One must be queued, and none in flight.
     pub(super) fn choose_strategy(&mut self, cx: &Context, queue: &mut Queue) -> SendStrategy {
         let window = commands_before_outage(cx, queue.send_window());
         let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.is_read() == b.is_read());
@@ -83,18 +83,18 @@ impl Pipeline {
         let reads = window.iter().take_while(|it| it.is_read()).count();
         // Send the leading reads separately and lock-free, if they fill the send window or are numerous.
         let is_worth_round =
-            reads == window.len() || reads >= WINDOW_MIN || self.unlocked_sequences > 0;
+            reads == window.len() || reads >= WINDOW_MIN || self.lock_free_runs_left > 0;
         if self.has_outdated_group {
             SendStrategy::OneSlot(first)
         } else if reads > first && is_worth_round {
             SendStrategy::OptimisticReads(reads)
-        } else if self.unlocked_sequences == 0
+        } else if self.lock_free_runs_left == 0
             && cx.rules.has_locked_batches()
-            && runs.nth(SERIAL_SEQUENCES_MAX - 1).is_some()
+            && runs.nth(LOCK_FREE_RUNS_MAX - 1).is_some()
         {
             SendStrategy::Locked(window.len())
         } else {
-            self.unlocked_sequences = self.unlocked_sequences.saturating_sub(1);
+            self.lock_free_runs_left = self.lock_free_runs_left.saturating_sub(1);
             SendStrategy::OneSlot(first)
         }
     }
@@ -107,7 +107,7 @@ impl Pipeline {
 
     /// Sends the first `count` commands as optimistic reads. `known`: the last log index that the gateway has seen of a
     /// group.
-    pub(super) fn send_optimistic(
+    pub(super) fn send_optimistic_reads(
         &mut self,
         cx: &mut Context,
         queue: &mut Queue,
@@ -119,10 +119,17 @@ impl Pipeline {
         (self.reads_sent, self.in_flight) = (count, count);
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.view.group_of(command.slot);
-            let baseline_entry = (group, known(group));
-            let read = OptimisticRead { baseline_entry, hits_and_misses: 0, reply: None };
+            let committed_before_send = (group, known(group));
+            let read = OptimisticRead { committed_before_send, hits_and_misses: 0, reply: None };
             self.pending_reads.push_back(read);
-            send(cx, SequencerCall::ReadWithAge(at), command, &head, queue.call_of(command), true);
+            send(
+                cx,
+                SequencerCall::OptimisticRead(at),
+                command,
+                &head,
+                queue.encoded_command(command),
+                true,
+            );
         }
     }
 
@@ -139,9 +146,9 @@ impl Pipeline {
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
         queue.record_attempts(requested, requested - count);
-        let is_refused = count < requested && count <= SERIAL_SEQUENCES_MAX;
-        self.unlocked_sequences =
-            if is_refused && self.is_starved() { SERIAL_SEQUENCES_MAX + 1 } else { 0 };
+        let is_refused = count < requested && count <= LOCK_FREE_RUNS_MAX;
+        self.lock_free_runs_left =
+            if is_refused && self.is_starved() { LOCK_FREE_RUNS_MAX + 1 } else { 0 };
         self.lock_refusals =
             if is_refused && !self.is_starved() { self.lock_refusals + 1 } else { 0 };
         self.lock = Some((nonce, parts));
@@ -162,18 +169,19 @@ impl Pipeline {
         self.sent_commands.reserve(count);
         for at in 0..count {
             let command = queue.pop().expect("the round was chosen from the queue");
-            let call = queue.call_of(&command);
+            let call = queue.encoded_command(&command);
             send(cx, SequencerCall::Command(at), &command, head, call, skips_log(&command));
             self.sent_commands.push(command.pending);
         }
     }
 
-    /// Records where an optimistic read was applied. If an unexpected group answered, its baseline index is invalid.
+    /// Records a lock-free read's hits and misses. If an unexpected group answered, clears the log index against which
+    /// the read is validated.
     pub(super) fn record_applied(&mut self, at: usize, applied: &Applied<'_>) {
         let Some(read) = self.pending_reads.get_mut(at - self.reads_accepted) else { return };
         read.hits_and_misses = applied.number;
-        if read.baseline_entry.0 != applied.place.group {
-            read.baseline_entry.1 = Index::ZERO;
+        if read.committed_before_send.0 != applied.place.group {
+            read.committed_before_send.1 = Index::ZERO;
         }
     }
 
@@ -181,18 +189,21 @@ impl Pipeline {
     ///
     /// Replies whose keys had not changed recently were all valid when the reads were sent. The first other reply was
     /// valid later, so it is accepted too. Later reads are retried.
-    pub(super) fn on_read(
+    pub(super) fn on_read_reply(
         &mut self,
         queue: &mut Queue,
         at: usize,
         reply: CallResult,
-        replies: &mut Results,
+        replies: &mut CommandResults,
     ) -> i64 {
         let Some(entry) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
         entry.reply = Some(reply);
         let mut all_lookups = 0;
-        while let Some(OptimisticRead { baseline_entry, hits_and_misses, reply: Some(reply) }) =
-            self.pending_reads.pop_front_if(|it| it.reply.is_some())
+        while let Some(OptimisticRead {
+            committed_before_send,
+            hits_and_misses,
+            reply: Some(reply),
+        }) = self.pending_reads.pop_front_if(|it| it.reply.is_some())
         {
             if reply.as_ref().is_err_and(Failure::is_unknown_call) {
                 self.has_outdated_group = true;
@@ -202,7 +213,8 @@ impl Pipeline {
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
-                    is_old = changed <= baseline_entry.1.0 || is_planted(PlantedBug::AgesIgnored);
+                    is_old =
+                        changed <= committed_before_send.1.0 || is_planted(PlantedBug::AgesIgnored);
                     bytes.slice_ref(reply)
                 }
                 _ => bytes,
@@ -218,9 +230,15 @@ impl Pipeline {
         all_lookups
     }
 
-    /// Ends a round that has nothing in flight: adapts the window, and fails the commands that an outage would stop.
-    pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Results) {
-        // Do not adapt the send window to the first round: its reads may have failed only due to stale log indexes.
+    /// Ends a fully answered round of commands: adapts the send window, and fails those that an outage would stop.
+    pub(super) fn end_round(
+        &mut self,
+        cx: &Context,
+        queue: &mut Queue,
+        replies: &mut CommandResults,
+    ) {
+        // Do not adapt the send window to the first lock-free reads: they may have failed validation only because the
+        // gateway's last known log indexes were stale.
         if self.reads_sent > 0 && self.has_progressed {
             queue.record_attempts(self.reads_sent, self.reads_sent - self.reads_accepted);
         }
@@ -232,7 +250,7 @@ impl Pipeline {
     }
 }
 
-/// Submits a queued command's `call`, prefixed with `head`.
+/// Submits a queued command to its group: the prefix `head`, then the encoded command `call`.
 fn send(
     cx: &mut Context,
     kind: SequencerCall,
@@ -264,7 +282,7 @@ fn commands_before_outage<'a>(cx: &Context, commands: &'a [QueuedCommand]) -> &'
     if cx.outages.is_empty() {
         return commands;
     }
-    let count = match commands.iter().position(|it| cx.seems_down(it.slot)) {
+    let count = match commands.iter().position(|it| cx.slot_seems_down(it.slot)) {
         Some(0) => commands.iter().take_while(|it| it.slot == commands[0].slot).count(),
         position => position.unwrap_or(commands.len()),
     };

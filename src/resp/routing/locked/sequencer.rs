@@ -8,20 +8,21 @@ use sunstar_txn::locks::lock_queue_ticket;
 
 use super::closed_loop::ClosedLoopClients;
 use super::lock::PipelineLock;
-use super::pipeline::{Pipeline, Results, SendStrategy};
+use super::pipeline::{CommandResults, Pipeline, SendStrategy};
 use crate::connection::{Connections, Pending, Queue, SequencerCall, is_outage};
 use crate::context::Context;
-use crate::plan::{AccessMode, Routing};
+use crate::plan::{AccessMode, BatchRouting};
 use crate::protocol::{CallResult, Failure};
 use crate::routing::commit::Coordination;
 
-/// With this many queued commands per group, a lock is requested at once, so that groups and gateway work in parallel.
-const LOCK_BATCH_TARGET: usize = 256;
+/// The queued commands per group at which key locks are requested without waiting for more pipelines, so that groups
+/// and gateway work in parallel.
+const COMMANDS_PER_LOCK_TARGET: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
     pipelines: BTreeMap<ConnectionId, Pipeline>,
-    /// The connections that have nothing in flight, and whose next round is yet to be chosen.
+    /// The connections with queued commands and nothing in flight, for which a `SendStrategy` must be chosen.
     idle: Vec<ConnectionId>,
     /// The connections that wait for a pipeline lock, oldest first, each with its number of commands to lock.
     lock_waiters: Vec<(ConnectionId, usize)>,
@@ -30,7 +31,7 @@ pub(crate) struct Sequencer {
     /// The log index of the latest reply from each group.
     last_log_indexes: BTreeMap<GroupId, Index>,
     /// The replies that `advance` has not returned yet.
-    replies: Results,
+    replies: CommandResults,
     closed_loop_clients: ClosedLoopClients,
     last_lock_group_count: usize,
     has_work: bool,
@@ -45,7 +46,7 @@ impl Sequencer {
         self.has_work = true;
     }
 
-    /// Records input from a client for which the next pipeline lock was being delayed.
+    /// Records that a client has sent more input, so the next shared key lock request need not wait for it any longer.
     pub(crate) fn on_client_input(&mut self, connection: ConnectionId) {
         self.closed_loop_clients.remove(connection);
         self.has_work = true;
@@ -68,7 +69,7 @@ impl Sequencer {
         self.has_work |= self.deadline.is_some_and(|at| at <= now);
     }
 
-    /// Handles the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
+    /// Handles the result of a lock request or pipelined command. Returns the client's command to answer, if any.
     pub(crate) fn handle_outcome(
         &mut self,
         connections: &mut Connections,
@@ -81,7 +82,7 @@ impl Sequencer {
             self.last_log_indexes.insert(applied.place.group, applied.place.index);
         }
         let at = match call {
-            SequencerCall::Command(at) | SequencerCall::ReadWithAge(at) => at,
+            SequencerCall::Command(at) | SequencerCall::OptimisticRead(at) => at,
             SequencerCall::JoinLockQueue(nonce) | SequencerCall::Lock(nonce, _) => {
                 self.locks.get_mut(&nonce)?.handle_outcome(call, outcome, now);
                 self.has_work = true;
@@ -89,7 +90,7 @@ impl Sequencer {
             }
         };
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
-        if call == SequencerCall::ReadWithAge(at) {
+        if call == SequencerCall::OptimisticRead(at) {
             if let Outcome::Applied(applied) = outcome {
                 pipeline.record_applied(at, applied);
             }
@@ -113,8 +114,7 @@ impl Sequencer {
             Outcome::Rejected(rejection) => Some(*rejection),
             Outcome::Unknown(_) => Some(Rejection::TimedOut),
         };
-        // A logged read that failed with its frame gets a retryable error, because the writes' error would mislead its
-        // client.
+        // A read that failed in one log entry with writes gets a retryable error, because theirs would mislead its client.
         if let Some(rejection) = failure.filter(|_| sent.access.mode == AccessMode::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
             self.replies.push((own, Err(Failure::Rejected(rejection))));
@@ -132,12 +132,12 @@ impl Sequencer {
         call: SequencerCall,
         reply: CallResult,
     ) -> i64 {
-        let SequencerCall::ReadWithAge(at) = call else {
+        let SequencerCall::OptimisticRead(at) = call else {
             unreachable!("`handle_outcome` hands back no other: {call:?}")
         };
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
         let lookups =
-            pipeline.on_read(connections.queue_of(connection), at, reply, &mut self.replies);
+            pipeline.on_read_reply(connections.queue_of(connection), at, reply, &mut self.replies);
         self.has_work |= !self.replies.is_empty();
         self.end_command(connections, connection);
         lookups
@@ -150,7 +150,7 @@ impl Sequencer {
             return;
         }
         if connections.queue_of(connection).is_empty() {
-            // The pipeline is removed at once, because this outcome lets the connection begin its next batch.
+            // Remove the finished pipeline at once, because this last response lets the connection start its next one.
             self.pipelines.remove(&connection);
         } else {
             self.idle.push(connection);
@@ -158,8 +158,8 @@ impl Sequencer {
         }
     }
 
-    /// Sends all locks and commands that can go now. Returns the replies that are due.
-    pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Results {
+    /// Sends all key lock requests and pipelined commands that are ready. Returns the replies for clients.
+    pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> CommandResults {
         self.closed_loop_clients.expire_overdue(cx);
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
@@ -175,7 +175,7 @@ impl Sequencer {
         for is_queued in [true, false] {
             self.maybe_lock(cx, shared, is_queued);
         }
-        let frees = self.locks.values().filter_map(PipelineLock::blocks_next_until);
+        let frees = self.locks.values().filter_map(PipelineLock::delays_next_lock_until);
         let frees = frees.filter(|&at| at > cx.now && !self.lock_waiters.is_empty());
         let timeouts = self.locks.values().filter_map(PipelineLock::deadline);
         self.deadline = timeouts.chain(frees).chain(self.closed_loop_clients.deadline()).min();
@@ -195,24 +195,25 @@ impl Sequencer {
             match pipeline.choose_strategy(cx, queue) {
                 SendStrategy::OneSlot(count) => pipeline.send_unlocked(cx, queue, count),
                 SendStrategy::OptimisticReads(count) => {
-                    pipeline.send_optimistic(cx, queue, count, seen);
+                    pipeline.send_optimistic_reads(cx, queue, count, seen);
                 }
                 SendStrategy::Locked(count) => self.lock_waiters.push((connection, count)),
             }
         });
     }
 
-    /// Requests one lock for the waiting pipelines, unless a lock of the same kind is pending. `is_queued` selects the
-    /// starved pipelines.
+    /// Requests the waiting pipelines' key locks together, unless a request of the same kind is pending. `is_queued`
+    /// selects the pipelines that were refused repeatedly, and so wait in the groups' lock queues.
     fn maybe_lock(&mut self, cx: &mut Context, shared: &Coordination, is_queued: bool) {
         let blocks_next = |it: &PipelineLock| {
-            it.ticket.is_some() == is_queued && it.blocks_next_until().is_some_and(|at| cx.now < at)
+            it.queue_ticket.is_some() == is_queued
+                && it.delays_next_lock_until().is_some_and(|at| cx.now < at)
         };
         let is_selected =
             |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
         if self.locks.values().any(blocks_next)
             || !self.lock_waiters.iter().any(|it| is_selected(it.0))
-            || !is_queued && self.awaits_clients(cx)
+            || !is_queued && self.awaits_more_pipelines(cx)
         {
             return;
         }
@@ -228,13 +229,13 @@ impl Sequencer {
         self.locks.insert(nonce, lock);
     }
 
-    /// Whether the next lock is delayed for clients of the previous lock that are expected to send more commands at once.
-    fn awaits_clients(&self, cx: &Context) -> bool {
+    /// Whether to delay the next key lock request, so that clients expected to send another pipeline at once can share it.
+    fn awaits_more_pipelines(&self, cx: &Context) -> bool {
         let is_closed_loop =
             |id| cx.connections.get(id).is_some_and(|it| it.batch.pacing.is_closed_loop());
         !self.closed_loop_clients.is_empty()
             && self.lock_waiters.iter().map(|it| it.1).sum::<usize>()
-                < LOCK_BATCH_TARGET * self.last_lock_group_count
+                < COMMANDS_PER_LOCK_TARGET * self.last_lock_group_count
             && self.lock_waiters.iter().all(|it| is_closed_loop(it.0))
     }
 
@@ -246,7 +247,7 @@ impl Sequencer {
         nonce: u64,
         lock: &mut PipelineLock,
     ) {
-        let (members, mut written) = (std::mem::take(&mut lock.members), SlotSet::new());
+        let (members, mut written) = (std::mem::take(&mut lock.connections), SlotSet::new());
         for (connection, parts) in &members {
             let commands = cx.connections.queue_of(*connection).iter().take(parts.len());
             commands.filter(|it| !it.is_read()).for_each(|it| written.insert(it.slot));
@@ -256,12 +257,12 @@ impl Sequencer {
             with_queue(cx, connection, |cx, queue| {
                 let (pipeline, count) =
                     (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
-                lock.admit_granted(cx, queue, &mut parts, is_written);
+                lock.keep_granted_commands(cx, queue, &mut parts, is_written);
                 shared.update_totals(|it| it.conflicts += u64::from(parts.len() < count));
                 self.idle.extend(parts.is_empty().then_some(connection));
                 pipeline.send_locked(cx, queue, nonce, parts, count, is_written);
             });
-            if lock.ticket.is_none()
+            if lock.queue_ticket.is_none()
                 && self.pipelines[&connection].in_flight > 0
                 && let Some(state) = cx.connections.get_mut(connection)
             {
@@ -276,13 +277,13 @@ impl Sequencer {
     pub(crate) fn check_invariants(&self, connections: &Connections) {
         for state in connections.iter() {
             let is_queued = state.batch.queue.as_ref().is_some_and(|queue| !queue.is_empty());
-            let is_left = is_queued && state.batch.routing() == Routing::Locked;
+            let is_left = is_queued && state.batch.routing() == BatchRouting::Locked;
             assert!(!is_left || self.pipelines.contains_key(&state.id), "{:?} is left", state.id);
         }
         for (&id, pipeline) in &self.pipelines {
             let routing = connections.get(id).map(|state| state.batch.routing());
-            assert_eq!(routing, Some(Routing::Locked), "the burst of {id:?}");
-            let members = self.locks.values().flat_map(|lock| &lock.members).map(|it| it.0);
+            assert_eq!(routing, Some(BatchRouting::Locked), "the burst of {id:?}");
+            let members = self.locks.values().flat_map(|lock| &lock.connections).map(|it| it.0);
             let all = self.idle.iter().copied().chain(self.lock_waiters.iter().map(|it| it.0));
             let places = all.chain(members).filter(|&it| it == id).count();
             assert_eq!(places + usize::from(pipeline.in_flight > 0), 1, "{id:?}: {pipeline:?}");

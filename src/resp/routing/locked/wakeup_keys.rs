@@ -13,7 +13,7 @@ pub(super) fn may_wake_waiter(command: &Command) -> bool {
 }
 
 /// Returns the keys of `wakeups` that occur more than once in `all`. All locks in `all` must be exclusive.
-pub(super) fn reused_keys(all: &mut [KeyLock], mut wakeups: Vec<KeyLock>) -> Vec<KeyLock> {
+pub(super) fn repeated_wakeup_keys(all: &mut [KeyLock], mut wakeups: Vec<KeyLock>) -> Vec<KeyLock> {
     if !wakeups.is_empty() {
         all.sort_unstable();
     }

@@ -8,16 +8,16 @@ use super::command::BlockingCommand;
 use crate::blocking::{new_wait, submit_blocking};
 use crate::connection::{Connection, CrossGroupWait, PopReply, TIMEOUT_REPLY, WaitPhase};
 use crate::context::Context;
-use crate::plan::{AccessMode, ExecReply, Step, Steps, Traits, Work};
+use crate::plan::{AccessMode, ExecReply, OwnedCommand, Step, Steps, Traits};
 use crate::protocol::{CallResult, ErrorClass, Failure, StepResult, Verdict};
-use crate::routing::state::{MultiStep, Router};
+use crate::routing::state::{MultiStepJob, Router};
 
 /// A read of each key of a blocking command, to see whether any has an element.
 #[derive(Debug, Default)]
 struct KeyCheck {
     has_waited: bool,
     /// The position of the first key that has an element, or whose read gave an error that the next attempt will report.
-    first_ready: Option<u32>,
+    first_ready_key: Option<u32>,
     error: Option<Failure>,
 }
 
@@ -30,7 +30,7 @@ impl Router {
     ) -> Verdict {
         let wait = current_wait(state);
         wait.phase = WaitPhase::CheckingKeys;
-        let calls = command.key_checks(wait.last_stream_ids.as_deref().unwrap_or_default());
+        let calls = command.readiness_reads(wait.last_stream_ids.as_deref().unwrap_or_default());
         let job = KeyCheck { has_waited: wait.has_waited, ..KeyCheck::default() };
         self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
             for ((key, call), tag) in command.keys.iter().zip(calls).zip(0..) {
@@ -73,7 +73,7 @@ impl Router {
     ) -> Verdict {
         if command.is_move() && serves {
             let work = work_for_all_keys(current_wait(state), command);
-            let work = Work { primary_slot: Some(work.slots[0]), ..work };
+            let work = OwnedCommand { primary_slot: Some(work.slots[0]), ..work };
             return self.submit_attempt(cx, state, command, WaitPhase::SharedPop(position), work);
         }
         if !command.is_pop() {
@@ -88,11 +88,11 @@ impl Router {
             current_wait(state).phase = phase;
             return keep_waiting(submit_blocking(cx, state, command.command, *slot, false, &call));
         }
-        // Make the popped key's slot the primary. The prepares are then predictable, so many workers' pops can share a
-        // commit.
+        // Let the popped key's slot decide the commit. The prepares are then predictable, so many pops can share one.
         let primary_slot = slots.last().copied();
         let phase = if serves { WaitPhase::SharedPop(position) } else { phase };
-        let work = Work { primary_slot, ..Work::from_call(call, slots, Traits::empty()) };
+        let work =
+            OwnedCommand { primary_slot, ..OwnedCommand::from_call(call, slots, Traits::empty()) };
         self.submit_attempt(cx, state, command, phase, work)
     }
 
@@ -102,7 +102,7 @@ impl Router {
         state: &mut Connection,
         command: &BlockingCommand<'_>,
         phase: WaitPhase,
-        mut work: Work,
+        mut work: OwnedCommand,
     ) -> Verdict {
         if let Some([key, token, sequence]) = command.once_args {
             let sequence =
@@ -111,9 +111,9 @@ impl Router {
             let inner = std::mem::replace(&mut work.calls, prefix.into());
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
-            work = Work {
+            work = OwnedCommand {
                 primary_slot: Some(work.slots[0]),
-                ..Work::from_call(work.calls, work.slots, Traits::ONCE)
+                ..OwnedCommand::from_call(work.calls, work.slots, Traits::ONCE)
             };
         } else if !command.is_move() && !command.command.is_read() {
             // Track the popped element so that it can be pushed back. A move needs no tracking: its element is safe in
@@ -123,7 +123,7 @@ impl Router {
             state.prefetch.get_or_insert_default().pop_reply = Some(popped);
         }
         if let (WaitPhase::SharedPop(_), Some((name, _))) =
-            (phase, &current_wait(state).id_and_rank)
+            (phase, &current_wait(state).id_and_start_time)
         {
             let serve = call_of([SERVE_COMMAND, name.as_bytes()]).into();
             let pop = std::mem::replace(&mut work.calls, serve);
@@ -137,14 +137,17 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         phase: WaitPhase,
-        work: Work,
+        work: OwnedCommand,
     ) -> Verdict {
         let wait = current_wait(state);
         wait.phase = phase;
-        let waiting_since =
-            wait.id_and_rank.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
-        let work = Work { traits: work.traits | Traits::TRY, waiting_since, ..work };
-        keep_waiting(self.execute_work(cx, state, state.command().container(), work))
+        let waiting_since = wait
+            .id_and_start_time
+            .as_ref()
+            .filter(|_| cx.rules.has_watchers())
+            .map(|&(_, since)| since);
+        let work = OwnedCommand { traits: work.traits | Traits::TRY, waiting_since, ..work };
+        keep_waiting(self.admit_and_begin(cx, state, state.command().container(), work))
     }
 }
 
@@ -152,10 +155,10 @@ pub(super) fn current_wait(state: &mut Connection) -> &mut CrossGroupWait {
     state.blocking.cross_group.as_mut().expect("its command is being looked at")
 }
 
-fn work_for_all_keys(wait: &CrossGroupWait, command: &BlockingCommand<'_>) -> Work {
+fn work_for_all_keys(wait: &CrossGroupWait, command: &BlockingCommand<'_>) -> OwnedCommand {
     let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
     let call = command.full_call(wait.last_stream_ids.as_deref().unwrap_or_default());
-    Work::from_call(call.into(), slots, Traits::empty())
+    OwnedCommand::from_call(call.into(), slots, Traits::empty())
 }
 
 /// Keeps a command waiting unless it was rejected, so that it is executed again when its attempt has ended.
@@ -166,21 +169,24 @@ pub(super) const fn keep_waiting(status: Verdict) -> Verdict {
     }
 }
 
-impl MultiStep for KeyCheck {
+impl MultiStepJob for KeyCheck {
     fn take(&mut self, step: Step, outcome: CallResult, _: &mut Steps<'_>) -> StepResult {
         match outcome {
             Ok(reply) if [b":0\r\n", TIMEOUT_REPLY].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.error = Some(error),
             Err(error) if self.has_waited && error.code() == ErrorClass::WrongType => {}
-            _ => self.first_ready = Some(self.first_ready.map_or(step.tag, |it| it.min(step.tag))),
+            _ => {
+                self.first_ready_key =
+                    Some(self.first_ready_key.map_or(step.tag, |it| it.min(step.tag)));
+            }
         }
         Ok(())
     }
 
-    /// Stores the position of a key to pop from in the connection's `prefetch`, or no bytes if there is none.
+    /// Saves the index of the first non-empty key, if any, in `prefetch` for the blocking command's next run.
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         state.prefetch.get_or_insert_default().outcome =
-            Some(match (self.first_ready, self.error.take()) {
+            Some(match (self.first_ready_key, self.error.take()) {
                 (None, Some(error)) => Err(error),
                 (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
             });

@@ -7,7 +7,7 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::elements_of;
 
 use crate::connection::{Connection, TIMEOUT_REPLY};
-use crate::plan::{Traits, Work, block_timeout};
+use crate::plan::{OwnedCommand, Traits, block_timeout};
 use crate::protocol::{Args, ONCE_INNER_INDEX, keys};
 
 /// The shortest timeout of a blocking command, in seconds.
@@ -38,7 +38,8 @@ impl<'a> BlockingCommand<'a> {
             Id::BLMPOP | Id::BZMPOP => parse_timeout(&args.text(1)),
             _ => parse_timeout(&args.text(args.len() - 1)),
         };
-        let (keys, scope) = (keys::find(command, args).collect(), Scope::of(state.modes.database));
+        let (keys, scope) =
+            (keys::command_keys(command, args).collect(), Scope::of(state.modes.database));
         Self { command, args, keys, once_args: None, timeout, scope }
     }
 
@@ -90,8 +91,8 @@ impl<'a> BlockingCommand<'a> {
         )
     }
 
-    /// The call that a watcher of the keys at these positions waits with. Without any positions, the watcher waits until
-    /// `ONCE` has answered another copy of the command.
+    /// Encodes the blocking command with which a group waits for the keys at these positions. Without any positions, it
+    /// waits until `ONCE` has answered a duplicate of the command.
     pub(super) fn watcher_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
         match self.once_args {
             Some([_, token, sequence]) if positions.is_empty() => {
@@ -108,9 +109,9 @@ impl<'a> BlockingCommand<'a> {
     /// Builds a transaction that reads the last entry of each stream given as `$`. The reads are atomic, or a client
     /// could see only half of another transaction. If other streams have IDs, the command itself runs last, so that it
     /// does not block if those have entries.
-    pub(super) fn last_entries_query(&self) -> Option<Work> {
+    pub(super) fn last_entries_query(&self) -> Option<OwnedCommand> {
         let (mut calls, mut work) =
-            (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
+            (Vec::new(), OwnedCommand { traits: Traits::TRANSACTION, ..OwnedCommand::default() });
         let streams = self.keys.iter().zip(self.stream_ids());
         for (key, _) in streams.filter(|it| self.command.id == Id::XREAD && it.1 == b"$") {
             let read_last = call_of([b"XREVRANGE", *key, b"+", b"-", b"COUNT", b"1"]);
@@ -123,7 +124,7 @@ impl<'a> BlockingCommand<'a> {
             work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
             work.key_counts.push(self.keys.len());
         }
-        (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
+        (!calls.is_empty()).then(|| OwnedCommand { calls: calls.into(), ..work })
     }
 
     /// Parses the reply to [`Self::last_entries_query`]: the IDs, and the command's own reply if it found entries. A wrong
@@ -144,13 +145,13 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Builds one read that checks whether any source key of a blocking pop or move may have an element.
-    pub(super) fn source_keys_probe(&self) -> Option<Work> {
+    pub(super) fn source_keys_probe(&self) -> Option<OwnedCommand> {
         // A blocked pop skips a key of the wrong type, but a move would fail on it, so use `TYPE` for a move.
         let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
             let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
             let slots = self.source_keys().iter().map(|key| Slot::of_key(key)).collect();
-            Work::from_call(call.into(), slots, Traits::READS)
+            OwnedCommand::from_call(call.into(), slots, Traits::READS)
         })
     }
 
@@ -164,7 +165,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Returns one read for each awaited key, which shows whether that key has an element.
-    pub(super) fn key_checks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    pub(super) fn readiness_reads(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
             let keys = self.source_keys().iter();
             return keys.map(|&key| self.scope.around(&call_of([b"EXISTS", key]))).collect();

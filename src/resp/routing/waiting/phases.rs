@@ -23,8 +23,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         match command.timeout {
-            // Only plain pops fail here. Other commands fail in their first attempt, which checks arguments in Redis'
-            // order.
+            // Reject a bad timeout here only for simple pops. Other commands fail when run, so errors come in Redis' order.
             Err(error) if command.has_only_keys_and_timeout() => return state.fail(error),
             _ if command.args.size() > SHORT_COMMAND_MAX => {
                 let error = "ERR the keys to wait for exceed 256 KiB";
@@ -47,7 +46,7 @@ impl Router {
                 self.try_keys(cx, state, command, position, false)
             }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
-            (WaitPhase::ResolvingIds, Some(Ok(reply))) => {
+            (WaitPhase::ResolvingStreamIds, Some(Ok(reply))) => {
                 let Some((ids, found)) = command.parse_last_entries(&reply) else {
                     return state.fail(&BAD_REPLY.to_string());
                 };
@@ -116,7 +115,7 @@ impl Router {
         }
     }
 
-    /// Sets up the command's watchers after it has found nothing, and acts on what they report.
+    /// Registers a blocking command that found no element in its groups' wait queues, and handles their wakeups.
     fn start_watchers(
         &mut self,
         cx: &mut Context,
@@ -127,11 +126,11 @@ impl Router {
             state.is_closing = true;
             return Verdict::Wait;
         }
-        if current_wait(state).id_and_rank.is_none() {
+        if current_wait(state).id_and_start_time.is_none() {
             current_wait(state).may_share_pops = Self::may_share_pops(cx, state, command);
             let id = new_wait_id(cx, state);
             let rank = self.coordination.next_start_time(cx.now, cx.wall_time());
-            current_wait(state).id_and_rank = Some((id, rank));
+            current_wait(state).id_and_start_time = Some((id, rank));
         }
         let (connection, is_tracked) =
             (state.id, state.tracking.is_some() && command.command.is_read());
@@ -145,7 +144,7 @@ impl Router {
         {
             // Register the watchers before reading the last stream IDs, so that no entry added later is missed.
             watchers::renew_watchers(cx, connection, wait);
-            return self.run_attempt(cx, state, WaitPhase::ResolvingIds, work);
+            return self.run_attempt(cx, state, WaitPhase::ResolvingStreamIds, work);
         }
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
         match (watchers::take_wakeup(cx, wait, command), left) {

@@ -11,7 +11,7 @@
 //! the command is not re-executed, and so pops nothing else.
 
 use sunstar_base::Slot;
-use sunstar_txn::guests::JoinRequest;
+use sunstar_txn::guests::JoinTxnRequest;
 
 use super::attempts::{current_wait, keep_waiting};
 use super::command::BlockingCommand;
@@ -49,9 +49,12 @@ impl Router {
         wait.phase = WaitPhase::InKeyQueue(position);
         // The client's other registrations still report its timeout, and any key that is reserved for it meanwhile.
         watchers::renew_watchers(cx, connection, wait);
-        let watcher = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
-        let watcher = watcher.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
-        let seat = JoinRequest { watcher, earlier_keys: command.keys[..earlier].to_vec() }.encode();
+        let wait_record = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
+        let wait_record =
+            wait_record.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
+        let seat =
+            JoinTxnRequest { wait_record, keys_before_ready: command.keys[..earlier].to_vec() }
+                .encode();
         let call =
             if command.is_move() { command.full_call(&[]) } else { command.pop_from(&[key]) };
         keep_waiting(wait_in_key_queue(cx, state, command.command, Slot::of_key(key), seat, call))

@@ -6,36 +6,36 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
-use sunstar_txn::guests::{FIRST_WAITER_PREFIX, INVITED_PREFIX, JOINABLE_ID_SUFFIX};
+use sunstar_txn::guests::{FIRST_WAITER_PREFIX, JOIN_INVITE_PREFIX, JOINABLE_ID_SUFFIX};
 use sunstar_txn::locks::{KEY_READY_PREFIX, LockOp, WAITING_PREFIX};
 
 use super::command::BlockingCommand;
-use crate::connection::{CancelReason, CrossGroupWait, Pending, ReplyShape, WaitPhase, Watcher};
+use crate::connection::{CancelReason, CrossGroupWait, KeyWatcher, Pending, ReplyShape, WaitPhase};
 use crate::context::Context;
 use crate::plan::AccessMode;
 use crate::protocol::{ErrorClass, Failure};
 
-/// The event that a blocked client's watchers have reported.
+/// The reason, if any, for waking a client that is blocked on keys of several groups.
 pub(super) enum Wakeup {
     Nothing,
     /// The key at this position has an element reserved for the client. `true`: its attempt may also pop for other waiters.
     Ready(usize, bool),
-    /// The key at this position has an element for the client, but is reserved for one that is ahead of it.
+    /// The key at this position has an element, but is reserved for a client that is ahead in the wait queue.
     ReservedForOther(usize),
     /// A group cannot register the blocked client in its wait queues at the moment.
     Refused,
     Failed(Failure),
 }
 
-/// Creates watchers for the keys from which the command could be served. Reserving a key for a command that needs an
-/// unavailable group would only block other clients.
+/// Creates a blocking command's wait queue registrations, for the keys that could serve it now. Reserving a key for a
+/// command that needs an unavailable group would only block other clients.
 pub(super) fn create_watchers(
     cx: &mut Context,
     wait: &mut CrossGroupWait,
     command: &BlockingCommand<'_>,
 ) {
     let has_failures = has_failures(cx);
-    let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
+    let is_down = |key: &[u8]| has_failures && cx.view.slot_seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
         _ if !cx.rules.has_watchers()
             || command.once_args.is_some_and(|[key, ..]| is_down(key)) =>
@@ -74,9 +74,9 @@ pub(super) fn take_wakeup(
                     .map(|it| (it, false))
                     .or(after(FIRST_WAITER_PREFIX).map(|it| (it, true)));
                 ready = ready.into_iter().chain(own).min();
-                joinable = joinable.into_iter().chain(after(INVITED_PREFIX)).min();
+                joinable = joinable.into_iter().chain(after(JOIN_INVITE_PREFIX)).min();
             }
-            // The watcher's slots are moving apart, so each slot gets a watcher of its own.
+            // The awaited keys' slots are migrating to different groups, so wait on each slot separately.
             Some(Err(Failure::SlotElsewhere)) => {
                 cancel_watcher(cx, &watcher);
                 add_grouped_watchers(wait, command, watcher.key_positions, |slot| {
@@ -104,16 +104,16 @@ pub(super) fn take_wakeup(
     }
 }
 
-/// Renews a blocked client's registration in each group, unless a call is in flight or the final one was sent.
+/// Renews a blocked client's place in each group's queues, unless a renewal is in flight or the final one was sent.
 pub(super) fn renew_watchers(
     cx: &mut Context,
     connection: ConnectionId,
     wait: &mut CrossGroupWait,
 ) {
-    let since = wait.id_and_rank.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
+    let since = wait.id_and_start_time.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
     let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
     let is_due =
-        |it: &&mut Watcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_final_call;
+        |it: &&mut KeyWatcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_final_call;
     for watcher in wait.watchers.iter_mut().filter(is_due) {
         watcher.is_final_call = left_ms == 0;
         let (slot, mut call) = (
@@ -124,13 +124,13 @@ pub(super) fn renew_watchers(
         let ticket =
             cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
         let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
-        let detached = cx.clientless_call(AccessMode::Write.on_slot(slot));
+        let detached = cx.background_pending(AccessMode::Write.on_slot(slot));
         cx.put_in_flight(ticket, Pending { connection, shape: ReplyShape::Watcher, ..detached });
     }
 }
 
-/// Handles the outcome of a watcher's call. If nothing has happened, renews the watcher. Otherwise wakes the command,
-/// and cancels any wait that it has in a single key's queue.
+/// Handles a group's response to a blocked client's key watcher. If nothing has happened, renews the watcher. Otherwise
+/// wakes the blocking command, and removes it from any single key's wait queue.
 pub(crate) fn handle_watcher_outcome(
     cx: &mut Context,
     connection: ConnectionId,
@@ -146,7 +146,7 @@ pub(crate) fn handle_watcher_outcome(
             WaitPhase::Watching => answer.starts_with(WAITING_PREFIX),
             WaitPhase::InKeyQueue(own) => {
                 answer.starts_with(WAITING_PREFIX)
-                    || reported_key_position(answer, INVITED_PREFIX, watcher)
+                    || reported_key_position(answer, JOIN_INVITE_PREFIX, watcher)
                         .is_some_and(|it| it >= own)
             }
             _ => false,
@@ -162,9 +162,9 @@ pub(crate) fn handle_watcher_outcome(
             watcher.outcome = Some(outcome);
             cx.outbox.runnable.push_back(connection);
             if let Some(queued) =
-                state.blocking.in_group.as_mut().filter(|it| it.join_request.is_some())
+                state.blocking.single_group.as_mut().filter(|it| it.queue_join_request.is_some())
             {
-                queued.cancel.get_or_insert(CancelReason::Timeout);
+                queued.cancel_reason.get_or_insert(CancelReason::Timeout);
                 cx.calls.client.hurry(queued.step_ticket as u64, true);
             }
         }
@@ -187,11 +187,11 @@ pub(super) fn cancel_all(cx: &mut Context, wait: &mut CrossGroupWait) {
     wait.watchers.drain(..).for_each(|watcher| cancel_watcher(cx, &watcher));
 }
 
-fn cancel_watcher(cx: &mut Context, watcher: &Watcher) {
+fn cancel_watcher(cx: &mut Context, watcher: &KeyWatcher) {
     if let Some(ticket) = watcher.ticket {
         cx.calls.client.hurry(ticket as u64, true);
     }
-    cx.send_unawaited(watcher.slot, &LockOp::Unwatch.encode(&[watcher.id.as_bytes()]));
+    cx.fire_and_forget(watcher.slot, &LockOp::Unwatch.encode(&[watcher.id.as_bytes()]));
 }
 
 /// Groups the keys at `positions` by the value that `part` gives their slots, and adds one watcher for each set.
@@ -218,18 +218,18 @@ fn add_watcher(
     key_positions: Vec<usize>,
 ) {
     wait.watchers_created += 1;
-    let name = wait.id_and_rank.as_ref().map_or("", |(name, _)| name);
+    let name = wait.id_and_start_time.as_ref().map_or("", |(name, _)| name);
     let suffix = if wait.may_share_pops { JOINABLE_ID_SUFFIX } else { "" };
     let id = format!("{name}/{}{suffix}", wait.watchers_created);
     let command =
         command.watcher_call(&key_positions, wait.last_stream_ids.as_deref().unwrap_or_default());
     let (ticket, outcome, is_final_call) = (None, None, false);
-    let watcher = Watcher { slot, id, key_positions, command, ticket, outcome, is_final_call };
+    let watcher = KeyWatcher { slot, id, key_positions, command, ticket, outcome, is_final_call };
     wait.watchers.push(watcher);
 }
 
 /// Returns the index in the command's key list of the key that a watcher reports, if `answer` starts with `head`.
-fn reported_key_position(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
+fn reported_key_position(answer: &[u8], head: &[u8], watcher: &KeyWatcher) -> Option<usize> {
     let own = usize::try_from(decimal::read(answer.strip_prefix(head)?.trim_ascii_end())?).ok()?;
     Some(watcher.key_positions.get(own).copied().unwrap_or(0))
 }

@@ -12,17 +12,17 @@ use serde_json::Value;
 use sunstar_remote::admin_request::PollTimer;
 
 use super::messages::{
-    Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
+    STALL_TIMEOUT, StoreOperation, WORKER_SUBCOMMAND, WorkerReply, receive_frame, send_frame,
 };
 
 /// A path to the running executable that works even if an upgrade has replaced or removed its file.
 const SELF_EXE_PATH: &str = "/proc/self/exe";
 
-/// How long a child that has closed its socket may take to exit.
+/// How long the backup worker process may take to exit after it has closed its socket.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of an operation, as the child process reports it.
-type Outcome = Result<Value, String>;
+type OperationResult = Result<Value, String>;
 
 /// A child process, which is killed when this is dropped.
 pub(super) struct ChildProcess {
@@ -42,11 +42,11 @@ impl ChildProcess {
     /// Runs an operation in the child. The outer error means the child is lost, the inner one that the operation failed.
     pub(super) fn call(
         &mut self,
-        operation: Operation,
+        operation: StoreOperation,
         location: &str,
         part: &[u8],
-    ) -> Result<Outcome, String> {
-        self.exchange(operation, location, part).map_err(|error| {
+    ) -> Result<OperationResult, String> {
+        self.send_and_await_result(operation, location, part).map_err(|error| {
             let cause = match error.kind() {
                 ErrorKind::WouldBlock => format!("it was silent for {} s", STALL_TIMEOUT.as_secs()),
                 ErrorKind::Other => error.to_string(),
@@ -73,14 +73,19 @@ impl ChildProcess {
         Ok(Self { process: Some(command.spawn()?), socket })
     }
 
-    fn exchange(&self, operation: Operation, location: &str, part: &[u8]) -> io::Result<Outcome> {
+    fn send_and_await_result(
+        &self,
+        operation: StoreOperation,
+        location: &str,
+        part: &[u8],
+    ) -> io::Result<OperationResult> {
         send_frame(&self.socket, &serde_json::to_vec(&(operation, location))?)?;
         send_frame(&self.socket, part)?;
         loop {
             match serde_json::from_slice(&receive_frame(&self.socket)?)? {
-                Reply::Working => {}
-                Reply::Done(result) => return Ok(result),
-                Reply::Panicked(cause) => {
+                WorkerReply::Working => {}
+                WorkerReply::Done(result) => return Ok(result),
+                WorkerReply::Panicked(cause) => {
                     return Err(io::Error::other(format!(
                         "{cause}; check the location and the store's variables"
                     )));

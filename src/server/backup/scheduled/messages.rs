@@ -1,7 +1,7 @@
 //! The protocol between a node and its backup worker process. Both run the same program, so this format has no version.
 //!
-//! A frame is a four-byte length followed by that many bytes. A request is two frames: an [`Operation`] with a location
-//! in JSON, then a backup part or an empty frame. A [`Reply`] is one frame of JSON.
+//! A frame is a four-byte length followed by that many bytes. A request is two frames: an [`StoreOperation`] with a location
+//! in JSON, then a backup part or an empty frame. A [`WorkerReply`] is one frame of JSON.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -12,15 +12,15 @@ use serde_json::Value;
 use sunstar_backup::FILE_BYTES_MAX;
 use sunstar_base::ClusterId;
 
-/// The first argument of the child's command line. The second is the node's process ID.
+/// The subcommand that starts this program as a backup worker. Its argument is the parent node's process ID.
 pub(super) const WORKER_SUBCOMMAND: &str = "backup-worker";
 
-/// How long the cluster, the store or the worker may be unresponsive. Equals the default of `sunstar ctl backup`.
+/// How long the cluster, backup store or worker process may be unresponsive; the default of `sunstar ctl backup` too.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// An operation that the worker performs on a backup location; see [`BackupStores`](sunstar_admin::BackupStores).
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Operation {
+pub(super) enum StoreOperation {
     Name,
     Write { number: u64, packs: bool },
     Sync,
@@ -30,7 +30,7 @@ pub(super) enum Operation {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Reply {
+pub(super) enum WorkerReply {
     /// A heartbeat: the worker process is still executing the request.
     Working,
     Done(Result<Value, String>),

@@ -13,13 +13,13 @@ use sunstar_cli::failure::Failure;
 use sunstar_placement::BackupName;
 
 use super::messages::{
-    Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive_frame, send_frame,
+    STALL_TIMEOUT, StoreOperation, WORKER_SUBCOMMAND, WorkerReply, receive_frame, send_frame,
 };
 use crate::progress::{format_time, wall_time};
 use crate::reading::{self, BackupValidity};
 use crate::store::Store;
 use crate::store_retry::RetryPolicy;
-use crate::uploads::{PartSink, UploadOrder, Uploads};
+use crate::uploads::{BackupFileSink, UploadOrder, Uploads};
 
 /// The interval between heartbeats while a request is running.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,11 +43,11 @@ fn serve(node: u32) -> io::Result<()> {
     report_panics(socket.try_clone()?);
     let mut written = None;
     while let Ok(request) = receive_frame(&socket) {
-        let (operation, location): (Operation, String) = serde_json::from_slice(&request)?;
+        let (operation, location): (StoreOperation, String) = serde_json::from_slice(&request)?;
         let part = receive_frame(&socket)?;
         let result =
             with_heartbeat(&socket, || execute_operation(operation, &location, part, &mut written));
-        send_reply(&socket, &Reply::Done(result.map_err(|failure| failure.text)))?;
+        send_reply(&socket, &WorkerReply::Done(result.map_err(|failure| failure.text)))?;
     }
     Ok(())
 }
@@ -56,7 +56,7 @@ fn serve(node: u32) -> io::Result<()> {
 fn report_panics(socket: UnixStream) {
     panic::set_hook(Box::new(move |panic| {
         let cause = panic.payload_as_str().unwrap_or("it panicked").replace('\n', " ");
-        _ = send_reply(&socket, &Reply::Panicked(cause));
+        _ = send_reply(&socket, &WorkerReply::Panicked(cause));
         process::exit(1);
     }));
 }
@@ -68,7 +68,7 @@ fn with_heartbeat<T>(socket: &UnixStream, work: impl FnOnce() -> T) -> T {
             while ended.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // Exit if the socket is closed: a node that calls `exec` closes it without triggering the parent-death
                 // signal.
-                if send_reply(socket, &Reply::Working).is_err() {
+                if send_reply(socket, &WorkerReply::Working).is_err() {
                     process::exit(1);
                 }
             }
@@ -77,26 +77,26 @@ fn with_heartbeat<T>(socket: &UnixStream, work: impl FnOnce() -> T) -> T {
     })
 }
 
-fn send_reply(socket: &UnixStream, reply: &Reply) -> io::Result<()> {
+fn send_reply(socket: &UnixStream, reply: &WorkerReply) -> io::Result<()> {
     send_frame(socket, &serde_json::to_vec(reply)?)
 }
 
 /// Executes one operation. `written` holds the uploads of the most recently started backup.
 fn execute_operation(
-    operation: Operation,
+    operation: StoreOperation,
     location: &str,
     part: Vec<u8>,
     written: &mut Option<Uploads>,
 ) -> Result<Value, Failure> {
     let retries = &RetryPolicy::with_timeout(STALL_TIMEOUT);
     Ok(match operation {
-        Operation::Name => {
+        StoreOperation::Name => {
             let runs = Store::list_location(location, retries)?.backups;
             BackupName::next_after(&runs, &format_time(wall_time()), fastrand::u32(..))
                 .path_in(location)
                 .into()
         }
-        Operation::Write { number, packs } => {
+        StoreOperation::Write { number, packs } => {
             if number == 0 {
                 // Scheduled backups are never resumed, so gaps left by an interrupted unordered upload do no harm.
                 *written =
@@ -105,21 +105,22 @@ fn execute_operation(
             let uploads = written.as_mut().expect("a backup begins with part 0");
             uploads.write(number, part, packs).map_err(Failure::general)?.into()
         }
-        Operation::Sync => {
+        StoreOperation::Sync => {
             let uploads = written.as_mut().expect("a backup begins with part 0");
             uploads.sync().map_err(Failure::general)?.into()
         }
-        Operation::Verify(meant) => match reading::verify_backup(&Store::open(location, retries)?)?
-        {
-            BackupValidity::Valid { cluster, .. } if meant.accepts(cluster) => Value::Null,
-            BackupValidity::Valid { .. } => {
-                format!("{location} is another cluster's backup").into()
+        StoreOperation::Verify(meant) => {
+            match reading::verify_backup(&Store::open(location, retries)?)? {
+                BackupValidity::Valid { cluster, .. } if meant.accepts(cluster) => Value::Null,
+                BackupValidity::Valid { .. } => {
+                    format!("{location} is another cluster's backup").into()
+                }
+                BackupValidity::Invalid(reason) => {
+                    format!("{location} cannot be read back: {reason}").into()
+                }
             }
-            BackupValidity::Invalid(reason) => {
-                format!("{location} cannot be read back: {reason}").into()
-            }
-        },
-        Operation::Size => Store::list_location(location, retries)?.bytes.into(),
-        Operation::Delete => Store::delete(location, retries).map(|()| Value::Null)?,
+        }
+        StoreOperation::Size => Store::list_location(location, retries)?.total_bytes.into(),
+        StoreOperation::Delete => Store::delete(location, retries).map(|()| Value::Null)?,
     })
 }

@@ -72,7 +72,7 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
         let Item::Key(record) = item else { continue };
         let value = match &record.value {
             Value::Collection(it) => {
-                let mut elements: Vec<_> = it.elements().zip(it.deadlines()).collect();
+                let mut elements: Vec<_> = it.elements().zip(it.field_expiries()).collect();
                 if !matches!(it.kind(), Type::List | Type::Stream) {
                     elements.sort_unstable();
                 }
@@ -89,7 +89,7 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 
 /// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
 fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
-    let (bucket, slots) = (slot().position() / BUCKET_SLOTS, [slot()].into_iter().collect());
+    let (bucket, slots) = (slot().position() / SLOTS_PER_BUCKET, [slot()].into_iter().collect());
     let content = spool.rebuild_bucket(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
     let to_unix_ms =
@@ -100,7 +100,7 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
             expected.write_string(key, &value, to_unix_ms(expiry)).unwrap();
         }
         for (key, mut value, expiry) in content.collections(database) {
-            value.shift_deadlines(CLOCK_OFFSET_MS);
+            value.shift_expiries(CLOCK_OFFSET_MS);
             expected.write_collection(key, &value, to_unix_ms(expiry)).unwrap();
         }
     }
@@ -128,7 +128,7 @@ fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
     for chunk_bytes in [300, 512 << 10] {
         let mut spool = Spool::new().ok().unwrap();
         push_snapshot(&mut spool, &image, None, chunk_bytes);
-        spool.commit();
+        spool.mark_restore_point();
         assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), image.content_hash(slot()));
     }
 }
@@ -144,7 +144,7 @@ fn uncommitted_changes_and_incomplete_copies_are_ignored() {
     }
     let second = machine.backup_view();
     push_snapshot(&mut spool, &second, Some(&first), 9_000);
-    spool.commit();
+    spool.mark_restore_point();
     run_command(&mut machine, "DEL {a}set");
     push_snapshot(&mut spool, &machine.backup_view(), Some(&second), 9_000);
     assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), second.content_hash(slot()));

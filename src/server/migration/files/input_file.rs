@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Item, Reader};
 
-use crate::report::Progress;
+use crate::report::ProgressPrinter;
 use crate::skipped::describe_rdb_error;
 
 /// An input file. It stays open between passes, since Redis may rename a newer file over it.
@@ -30,9 +30,9 @@ impl InputFile {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let open = || {
             let mut file = match path {
-                _ if path == "-" => spool_pipe(io::stdin())?,
+                _ if path == "-" => copy_to_temp_file(io::stdin())?,
                 _ if path.is_file() => File::open(path)?,
-                _ => spool_pipe(File::open(path)?)?,
+                _ => copy_to_temp_file(File::open(path)?)?,
             };
             let (size, mut first_bytes) = (file.metadata()?.len(), Vec::new());
             file.rewind()?;
@@ -63,7 +63,7 @@ impl InputFile {
     pub(super) fn read_snapshot(
         &self,
         activity: &str,
-        progress: &mut Progress,
+        progress: &mut ProgressPrinter,
         mut visit: impl FnMut(Item) -> Result<(), Failure>,
     ) -> Result<SnapshotInfo, Failure> {
         let mut input = self.range_reader(0, self.size)?;
@@ -94,7 +94,7 @@ impl InputFile {
         Ok(BufReader::with_capacity(BUFFER_BYTES, (&self.file).take(end - start)))
     }
 
-    pub(super) fn show_progress(&self, activity: &str, at: u64, progress: &mut Progress) {
+    pub(super) fn show_progress(&self, activity: &str, at: u64, progress: &mut ProgressPrinter) {
         progress.show(|| format!("{activity} {self}: {}%", at * 100 / self.size.max(1)));
     }
 
@@ -122,7 +122,7 @@ pub(super) fn read_error(path: &Path, cause: impl Display) -> Failure {
 }
 
 /// Copies a pipe into a file that can be read twice.
-fn spool_pipe(mut pipe: impl Read) -> io::Result<File> {
+fn copy_to_temp_file(mut pipe: impl Read) -> io::Result<File> {
     let mut file = tempfile::tempfile()?;
     io::copy(&mut pipe, &mut file)?;
     Ok(file)

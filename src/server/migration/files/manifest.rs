@@ -38,7 +38,7 @@ pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
 pub(super) fn listed_files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     let text = fs::read_to_string(manifest).map_err(|error| error.to_string())?;
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
-    for part in manifest_parts(&text) {
+    for part in parse_manifest_entries(&text) {
         match part {
             Some((name, "b")) => bases.push(name),
             Some((name, "i")) => increments.push(name),
@@ -75,7 +75,7 @@ pub(super) fn has_aof_file_name(path: &Path) -> bool {
 }
 
 /// Returns the `appendonlydir` next to `file`, if its log was modified more recently than `file`.
-pub(super) fn newer_log_beside(file: &Path) -> Option<PathBuf> {
+pub(super) fn find_newer_aof_dir(file: &Path) -> Option<PathBuf> {
     let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
     let (directory, saved) = (file.with_file_name("appendonlydir"), modified(file)?);
     let mut parts = list_manifests(&directory).filter_map(|it| listed_files(&it).ok()).flatten();
@@ -118,7 +118,7 @@ fn unescape_name(name: &str) -> Option<OsString> {
 }
 
 /// The name and type of each file in a manifest; `None` for a line that is malformed.
-pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
+pub fn parse_manifest_entries(manifest: &str) -> Vec<Option<(&str, &str)>> {
     let lines = manifest.lines().filter(|it| !it.starts_with('#') && !it.trim().is_empty());
     lines.map(parse_line).collect()
 }

@@ -32,18 +32,18 @@ use sunstar_cli::failure::Failure;
 
 use super::libraries::{Libraries, LibrarySync};
 use super::options::{DatabaseFilter, Options};
-use super::report::{Progress, Report, unix_time_ms};
+use super::report::{ProgressPrinter, Report, unix_time_ms};
 use super::selection::{ImportAction, ImportFilter};
 use super::skipped::SkipOrigin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, Target};
 pub use commands::log_commands;
 use input_file::InputFile;
-pub use manifest::manifest_parts;
+pub use manifest::parse_manifest_entries;
 use replay::AofReplay;
 use source_files::SourceFiles;
 
 /// The eviction check ignores keys that expire within this time, as they may have expired by the target's clock.
-const CLOCK_MARGIN_MS: i64 = 60_000;
+const EXPIRY_MARGIN_MS: i64 = 60_000;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
     let databases = DatabaseFilter(options.database);
@@ -77,16 +77,16 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check_skips_allowed()?;
     report.skipped.flush()?;
-    // Store libraries first, so that the target's keys are untouched if it rejects a library.
+    // Store function libraries first, so that the target's keys are untouched if it rejects a library.
     registry.update_target(&mut target, &mut report.skipped)?;
-    report.library_count = registry.stored_count();
+    report.library_count = registry.stored_library_count();
     report.skipped.check_skips_allowed()?;
     if options.dry_run {
         return Ok(());
     }
-    report.may_have_written = true;
+    report.may_have_written_keys = true;
     if options.flush {
-        target.clear(&SlotSet::full(), databases.all())?;
+        target.clear(&SlotSet::full(), databases.selected())?;
     }
     let expected = target.count_keys(databases).map(|before| before + report.imported_keys);
     for source in &sources {
@@ -98,7 +98,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         })?;
         target.flush()?;
     }
-    // A low count does not prove eviction, because keys may have expired or overwritten others. So check each key.
+    // Too few keys in the target need not mean eviction: some may have expired or overwritten others. So check each key.
     if expected.zip(target.count_keys(databases)).is_none_or(|(expected, found)| found < expected) {
         check_nothing_evicted(&sources, selection, &mut target, &mut report.progress)?;
     }
@@ -110,7 +110,7 @@ fn check_nothing_evicted(
     sources: &[FileSource],
     selection: ImportFilter,
     target: &mut Target,
-    progress: &mut Progress,
+    progress: &mut ProgressPrinter,
 ) -> Result<(), Failure> {
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
     for source in sources {
@@ -119,19 +119,20 @@ fn check_nothing_evicted(
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
                 KeyContent::String(_) => false,
-                KeyContent::Collection(value) => value.has_deadlines(),
+                KeyContent::Collection(value) => value.has_expiring_fields(),
             };
-            if !may_be_gone && !has_expired(&write, unix_time_ms() + CLOCK_MARGIN_MS) {
+            if !may_be_gone && !has_expired(&write, unix_time_ms() + EXPIRY_MARGIN_MS) {
                 bytes += write.key.len();
                 keys.push((write.database, write.key));
             }
             if keys.len() >= BATCH_KEYS_MAX || bytes >= BATCH_BYTES_MAX {
-                (absent, bytes) = (absent + target.count_absent(&std::mem::take(&mut keys))?, 0);
+                (absent, bytes) =
+                    (absent + target.count_absent_keys(&std::mem::take(&mut keys))?, 0);
             }
             Ok(())
         })?;
     }
-    match absent + target.count_absent(&keys)? {
+    match absent + target.count_absent_keys(&keys)? {
         0 => Ok(()),
         absent => Err(Failure::general(format!(
             "the import is incomplete; the target has evicted {absent} of its keys, or a client has deleted them: raise \
@@ -180,13 +181,13 @@ impl FileSource {
         &self,
         activity: &str,
         selection: ImportFilter,
-        progress: &mut Progress,
+        progress: &mut ProgressPrinter,
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         if let Some(part) = &self.snapshot {
             let info = part.read_snapshot(activity, progress, |item| {
                 let item = match &self.aof_replay {
-                    Some(replay) => replay.filter_untouched(item),
+                    Some(replay) => replay.keep_if_not_replayed(item),
                     None => Some(item),
                 };
                 item.map_or(Ok(()), |item| visit(selection.select_item(item)?))

@@ -21,23 +21,23 @@ use super::translation::{self, KeyAccess};
 use crate::libraries::Libraries;
 use crate::options::DatabaseFilter;
 use crate::selection::{ImportAction, ImportFilter};
-use crate::skipped::{Reason, Skip, SkipLog, SkipOrigin};
+use crate::skipped::{SkipLog, SkipOrigin, SkipReason, SkippedItem};
 use crate::target::{KeyContent, KeyWrite, TargetLimits};
 
 pub(super) struct AofReplay {
     machine: ReplayMachine,
     libraries: Libraries,
     now_ms: i64,
-    /// Hashes of the key names in the logged commands, in any database. The state machine holds these keys.
-    logged_key_hashes: Set<u64>,
-    /// Whether the state machine holds all keys, because a command such as `SORT … BY` reads unnamed ones.
-    holds_all_keys: bool,
+    /// Hashes of the key names that the AOF's commands use, in any database. These keys are loaded for the replay.
+    aof_key_hashes: Set<u64>,
+    /// Whether the replay needs all snapshot keys, because a command such as `SORT … BY` reads keys it does not name.
+    loads_all_keys: bool,
     /// Maps each snapshot database to its number after all `SWAPDB`s, or to `None` if it was flushed.
     database_map: [Option<u8>; DATABASES as usize],
     selected_database: u64,
     /// A random prefix that marks a value as a placeholder for an unimportable key. An index into `skip_reasons` follows.
     placeholder_prefix: [u8; 16],
-    skip_reasons: Vec<Reason>,
+    skip_reasons: Vec<SkipReason>,
 }
 
 impl AofReplay {
@@ -46,8 +46,8 @@ impl AofReplay {
             machine: ReplayMachine::new(),
             libraries: Libraries::default(),
             now_ms,
-            logged_key_hashes: Set::default(),
-            holds_all_keys: false,
+            aof_key_hashes: Set::default(),
+            loads_all_keys: false,
             database_map: std::array::from_fn(|database| u8::try_from(database).ok()),
             selected_database: 0,
             placeholder_prefix: fastrand::u128(..).to_le_bytes(),
@@ -55,17 +55,17 @@ impl AofReplay {
         }
     }
 
-    /// Pass 1: records which keys a logged command needs.
-    pub(super) fn collect_keys(&mut self, words: Argv) {
-        for words in translation::translate(words, self.now_ms) {
-            self.holds_all_keys |= translation::has_sort_patterns(&words);
+    /// First pass over the AOF: records a command's keys, so that they are loaded from the snapshot for the replay.
+    pub(super) fn record_command_keys(&mut self, words: Argv) {
+        for words in translation::translate_command(words, self.now_ms) {
+            self.loads_all_keys |= translation::has_sort_patterns(&words);
             for key in translation::command_keys(&words) {
-                self.logged_key_hashes.insert(self.logged_key_hashes.hasher().hash_one(key.name));
+                self.aof_key_hashes.insert(self.aof_key_hashes.hasher().hash_one(key.name));
             }
         }
     }
 
-    /// Pass 2: loads a snapshot item into the state machine if the logged commands need it.
+    /// Second pass: loads a snapshot key or library into the replay's state machine if the AOF's commands need it.
     pub(super) fn load(&mut self, item: Item, skipped: &mut SkipLog) -> Result<(), Failure> {
         match item {
             Item::Library(code) => self.libraries.add(code),
@@ -88,7 +88,7 @@ impl AofReplay {
         self.selected_database = 0;
     }
 
-    /// Pass 3: executes a logged command.
+    /// Third pass: executes an AOF command on the keys that were loaded from the snapshot.
     pub(super) fn run_command(
         &mut self,
         words: Argv,
@@ -103,7 +103,7 @@ impl AofReplay {
             }
             (b"FLUSHDB", _) => {
                 if let Some(database) = ALL_DATABASES.find(self.selected_database) {
-                    self.flush(database);
+                    self.flush_database(database);
                 }
             }
             (b"SWAPDB", [one, other])
@@ -122,7 +122,7 @@ impl AofReplay {
                 applied.or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
             }
             _ => {
-                for words in translation::translate(words, self.now_ms) {
+                for words in translation::translate_command(words, self.now_ms) {
                     match ALL_DATABASES.find(self.selected_database) {
                         Some(database) => self.write(database, &words, skipped)?,
                         None => self.skip_other_db(&words, skipped)?,
@@ -137,8 +137,8 @@ impl AofReplay {
         self.libraries.clone()
     }
 
-    /// Returns a snapshot item with its current database, or `None` if the state machine holds it or it was flushed.
-    pub(super) fn filter_untouched(&self, mut item: Item) -> Option<Item> {
+    /// Returns a snapshot item with its database after the AOF replay; `None` if its key was replayed or flushed.
+    pub(super) fn keep_if_not_replayed(&self, mut item: Item) -> Option<Item> {
         if let Item::Key(Record { database, key, .. }) = &mut item
             && let Some(first) = ALL_DATABASES.find(*database)
         {
@@ -148,41 +148,42 @@ impl AofReplay {
         Some(item)
     }
 
-    /// Passes each key of the state machine through `selection` to `visit`.
+    /// Calls `visit` with the action (write or skip) that `selection` chooses for each key left by the AOF replay.
     pub(super) fn for_each_key(
         &self,
         selection: ImportFilter,
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.machine.for_each_key(|record| {
-            // An expired placeholder is counted as an expired key, not as a skipped one.
+            // If an unimportable key's placeholder value has expired, the key counts as expired rather than skipped.
             if let Value::String(value) = &record.value
                 && let Some(reason) = self.decode_placeholder(value)
                 && record.expiry_ms.is_none_or(|expiry| expiry > self.now_ms)
             {
                 let name = record.key.unwrap_or_default();
-                return visit(ImportAction::Skip(Skip { reason, name }));
+                return visit(ImportAction::Skip(SkippedItem { reason, name }));
             }
             visit(selection.select_item(Item::Key(record))?)
         })
     }
 
     fn holds_key(&self, key: &[u8]) -> bool {
-        self.holds_all_keys
-            || self.logged_key_hashes.contains(&self.logged_key_hashes.hasher().hash_one(key))
+        self.loads_all_keys
+            || self.aof_key_hashes.contains(&self.aof_key_hashes.hasher().hash_one(key))
     }
 
     fn store_key(&mut self, write: &KeyWrite, skipped: &mut SkipLog) -> Result<(), Failure> {
         let KeyWrite { database, expiry_ms, .. } = *write;
         let stored =
-            write.commands().try_for_each(|call| self.machine.call(database, &call).map(drop));
+            write.commands().try_for_each(|call| self.machine.execute(database, &call).map(drop));
         let Err(refusal) = stored else { return Ok(()) };
-        let skip = Skip { reason: skip_reason(b"RESTORE", refusal), name: write.key.clone() };
+        let skip =
+            SkippedItem { reason: skip_reason(b"RESTORE", refusal), name: write.key.clone() };
         self.set_placeholder(database, skip, expiry_ms, skipped)
     }
 
-    fn flush(&mut self, database: u8) {
-        self.machine.flush(database);
+    fn flush_database(&mut self, database: u8) {
+        self.machine.flush_database(database);
         for mapped in &mut self.database_map {
             mapped.take_if(|mapped| *mapped == database);
         }
@@ -190,7 +191,7 @@ impl AofReplay {
 
     fn swap_databases(&mut self, one: u8, other: u8) {
         let call = call_of(["SWAPSLOTS", &one.to_string(), &other.to_string()]);
-        self.machine.call(0, &call).expect("the databases exist");
+        self.machine.execute(0, &call).expect("the databases exist");
         for mapped in self.database_map.iter_mut().flatten().filter(|it| [one, other].contains(it))
         {
             *mapped = one + other - *mapped;
@@ -201,15 +202,16 @@ impl AofReplay {
         let keys = translation::command_keys(words);
         let Err(reason) = self.execute(database, words, &keys) else { return Ok(()) };
         let written: Vec<_> = keys.iter().filter(|key| key.is_written).map(|it| it.name).collect();
-        // Report the command as skipped now, because it may have changed unknown keys, which get no placeholder.
+        // Report the failed command now, because it may have changed unknown keys that cannot be marked as skipped.
         if written.is_empty() || translation::command_spec(words).is_none() {
             let name = written.first().copied().or(words.get(1).map(Vec::as_slice));
-            let skip = Skip { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
+            let skip =
+                SkippedItem { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
             skipped.add(skip, SkipOrigin::LaterWrite)?;
         }
-        // The placeholder for a skipped key gets no expiry, because the key may have been emptied and recreated.
+        // Mark each written key as skipped with a placeholder value. It gets no expiry: the key may have been recreated.
         written.into_iter().try_for_each(|name| {
-            let skip = Skip { reason: reason.clone(), name: name.to_vec() };
+            let skip = SkippedItem { reason: reason.clone(), name: name.to_vec() };
             self.set_placeholder(database, skip, None, skipped)
         })
     }
@@ -220,28 +222,29 @@ impl AofReplay {
         database: u8,
         words: &Argv,
         keys: &[KeyAccess<'_>],
-    ) -> Result<(), Reason> {
+    ) -> Result<(), SkipReason> {
         let name = || words[0].escape_ascii().take(64).map(char::from).collect();
         let command =
-            translation::command_spec(words).ok_or_else(|| Reason::ReplayFailed(name()))?;
+            translation::command_spec(words).ok_or_else(|| SkipReason::ReplayFailed(name()))?;
         if !keys.is_empty() && keys.iter().all(|key| !key.is_written) || command.is_read() {
             return Ok(());
         }
         let may_meet_placeholder = !self.skip_reasons.is_empty();
         if may_meet_placeholder && translation::has_sort_patterns(words) {
-            return Err(Reason::ReplayFailed(name()));
+            return Err(SkipReason::ReplayFailed(name()));
         }
-        // `SET … KEEPTTL` is checked too, because a placeholder may lack the real key's expiry.
-        if may_meet_placeholder && (!ignores_value(command.id) || translation::keeps_expiry(words))
+        // `SET … KEEPTTL` also depends on the old key, because a skipped key's placeholder value may lack the real expiry.
+        if may_meet_placeholder
+            && (!ignores_key_value(command.id) || translation::keeps_expiry(words))
         {
             for key in keys.iter().filter(|key| key.is_read) {
-                self.placeholder_reason(database, key.name).map_or(Ok(()), Err)?;
+                self.skip_reason_of_key(database, key.name).map_or(Ok(()), Err)?;
             }
         }
-        match self.machine.call(database, &call_of(words)) {
+        match self.machine.execute(database, &call_of(words)) {
             // `MOVE` failed because the destination holds a stale placeholder for an unimportable key.
             Ok(reply) if may_meet_placeholder && command.id == Id::MOVE && reply == b":0\r\n" => {
-                Err(Reason::ReplayFailed(name()))
+                Err(SkipReason::ReplayFailed(name()))
             }
             Ok(_) => Ok(()),
             // Ignore a failed `DEL`, because a key that is rejected here cannot have been stored.
@@ -252,8 +255,8 @@ impl AofReplay {
 
     /// Handles a command in a database that Sunstar does not support.
     fn skip_other_db(&mut self, words: &Argv, skipped: &mut SkipLog) -> Result<(), Failure> {
-        let reason = Reason::OtherDatabase(self.selected_database);
-        let skip = |name: &[u8]| Skip { reason: reason.clone(), name: name.to_vec() };
+        let reason = SkipReason::OtherDatabase(self.selected_database);
+        let skip = |name: &[u8]| SkippedItem { reason: reason.clone(), name: name.to_vec() };
         if let Some((database, key)) = translation::move_or_copy_target(words)
             && let Some(database) = ALL_DATABASES.find(database.cast_unsigned())
         {
@@ -264,11 +267,11 @@ impl AofReplay {
         written.try_for_each(|key| skipped.add(skip(key.name), SkipOrigin::LaterWrite))
     }
 
-    /// Replaces an unimportable key with a placeholder, or reports it immediately if that fails.
+    /// Marks an unimportable key by storing a placeholder value. If that fails, reports the key as skipped at once.
     fn set_placeholder(
         &mut self,
         database: u8,
-        skip: Skip,
+        skip: SkippedItem,
         expiry_ms: Option<i64>,
         skipped: &mut SkipLog,
     ) -> Result<(), Failure> {
@@ -280,17 +283,18 @@ impl AofReplay {
         let content =
             KeyContent::String([&self.placeholder_prefix[..], &number.to_le_bytes()].concat());
         let write = KeyWrite { database, key: skip.name.clone(), content, expiry_ms };
-        let is_held = write.commands().all(|call| self.machine.call(database, &call).is_ok());
+        let is_held = write.commands().all(|call| self.machine.execute(database, &call).is_ok());
         if is_held { Ok(()) } else { skipped.add(skip, SkipOrigin::LaterWrite) }
     }
 
-    fn placeholder_reason(&mut self, database: u8, key: &[u8]) -> Option<Reason> {
-        let reply = self.machine.call(database, &call_of([b"GETRANGE", key, b"0", b"31"])).ok()?;
+    fn skip_reason_of_key(&mut self, database: u8, key: &[u8]) -> Option<SkipReason> {
+        let reply =
+            self.machine.execute(database, &call_of([b"GETRANGE", key, b"0", b"31"])).ok()?;
         let start = reply.iter().position(|&byte| byte == b'\n')? + 1;
         self.decode_placeholder(reply[start..].strip_suffix(b"\r\n")?)
     }
 
-    fn decode_placeholder(&self, value: &[u8]) -> Option<Reason> {
+    fn decode_placeholder(&self, value: &[u8]) -> Option<SkipReason> {
         let number =
             usize::from_le_bytes(value.strip_prefix(&self.placeholder_prefix)?.try_into().ok()?);
         self.skip_reasons.get(number).cloned()
@@ -300,19 +304,21 @@ impl AofReplay {
 const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
 /// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
 pub(super) const IMPORT_ALL: ImportFilter =
-    ImportFilter { databases: ALL_DATABASES, limits: TargetLimits::NEWEST };
+    ImportFilter { databases: ALL_DATABASES, limits: TargetLimits::NEWEST_VERSION };
 
 /// Returns whether a command ignores the key's value, and so also works on an unimportable key's placeholder.
-const fn ignores_value(id: Id) -> bool {
+const fn ignores_key_value(id: Id) -> bool {
     matches!(id, Id::COPY | Id::DEL | Id::MOVE | Id::RENAME | Id::SET)
         || matches!(id, Id::EXPIRE | Id::EXPIREAT | Id::PERSIST | Id::PEXPIRE | Id::PEXPIREAT)
 }
 
-fn skip_reason(command: &[u8], refusal: ReplayError) -> Reason {
+fn skip_reason(command: &[u8], refusal: ReplayError) -> SkipReason {
     match refusal {
-        ReplayError::TooLarge => Reason::ValueTooLarge(TargetLimits::NEWEST.value_max),
-        ReplayError::Error(error) => {
-            Reason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))
+        ReplayError::TooLarge => {
+            SkipReason::ValueTooLarge(TargetLimits::NEWEST_VERSION.value_bytes_max)
+        }
+        ReplayError::CommandFailed(error) => {
+            SkipReason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))
         }
     }
 }

@@ -16,11 +16,11 @@ use crate::target::parse_slot;
 #[derive(Debug)]
 pub(super) enum ReplayError {
     TooLarge,
-    Error(String),
+    CommandFailed(String),
 }
 
 pub(super) struct ReplayMachine {
-    state: kv::Machine,
+    state_machine: kv::Machine,
     session: SessionId,
     commands_executed: u64,
 }
@@ -29,29 +29,30 @@ const EXPORT_CHUNK_BYTES: usize = 1 << 20;
 
 impl ReplayMachine {
     pub(super) fn new() -> Self {
-        let mut state = kv::Machine::new(GroupId(1), &SlotSet::full());
-        // Lift the work limit, because a long command blocks no other client here.
-        state.set_limits(Limits { work_max: u64::MAX / 4, ..Limits::STANDARD });
-        state.begin_entry(Index(1), Term(1), WallTime(0));
-        let session = state.open_session(0).expect("it is the only one");
-        Self { state, session, commands_executed: 0 }
+        let mut state_machine = kv::Machine::new(GroupId(1), &SlotSet::full());
+        // Lift the limit on the work that one command may do, because a long command blocks no other client here.
+        state_machine.set_limits(Limits { work_max: u64::MAX / 4, ..Limits::STANDARD });
+        state_machine.begin_entry(Index(1), Term(1), WallTime(0));
+        let session = state_machine.open_session(0).expect("it is the only one");
+        Self { state_machine, session, commands_executed: 0 }
     }
 
     /// Executes a command whose keys may be in any slots, and returns the start of its reply.
-    pub(super) fn call(&mut self, database: u8, call: &[u8]) -> Result<Vec<u8>, ReplayError> {
-        self.call_in_slot(Slot::default(), Scope { database, is_across: true }, call)
+    pub(super) fn execute(&mut self, database: u8, call: &[u8]) -> Result<Vec<u8>, ReplayError> {
+        self.execute_in_slot(Slot::default(), Scope { database, is_across: true }, call)
     }
 
-    pub(super) fn flush(&mut self, database: u8) {
+    pub(super) fn flush_database(&mut self, database: u8) {
         let (scope, flush) = (Scope::of(database), call_of(["FLUSHSLOT"]));
         let count = scope.around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
-        let (_, counts) = self.state.call(Slot::default(), &count).expect("it has all slots");
+        let (_, counts) =
+            self.state_machine.call(Slot::default(), &count).expect("it has all slots");
         let Some(Reply::Array(mut parts)) = Reply::read(&counts) else { panic!("{counts:?}") };
         let Some(Reply::Array(slots)) = parts.pop() else { panic!("{counts:?}") };
         for slot in slots.iter().filter_map(parse_slot) {
-            while self.call_in_slot(slot, scope, &flush).expect("it only frees memory") != b":0\r\n"
-            {
-            }
+            while self.execute_in_slot(slot, scope, &flush).expect("it only frees memory")
+                != b":0\r\n"
+            {}
         }
     }
 
@@ -59,7 +60,7 @@ impl ReplayMachine {
         &self,
         mut visit: impl FnMut(Record) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let image = self.state.backup_view();
+        let image = self.state_machine.backup_view();
         for slot in Slot::all().filter(|&slot| image.content_hash(slot) != 0) {
             let (mut content, mut pieces) = (SlotContent::new(slot), image.slot_chunks(slot, None));
             while let Some(piece) = pieces.next_piece(EXPORT_CHUNK_BYTES) {
@@ -83,7 +84,7 @@ impl ReplayMachine {
         Ok(())
     }
 
-    fn call_in_slot(
+    fn execute_in_slot(
         &mut self,
         slot: Slot,
         scope: Scope,
@@ -93,25 +94,26 @@ impl ReplayMachine {
         self.commands_executed += 1;
         let (index, sequence) =
             (Index(self.commands_executed + 1), Sequence(self.commands_executed));
-        self.state.begin_entry(index, Term(1), WallTime(0));
+        self.state_machine.begin_entry(index, Term(1), WallTime(0));
         let operation = Operation::Call { slot, call: &scope.around(call) };
-        let mut batch = self.state.begin_batch(self.session, sequence).expect("no time passes");
-        batch.set_staging_owner(Some(Owner::default()));
+        let mut batch =
+            self.state_machine.begin_batch(self.session, sequence).expect("no time passes");
+        batch.set_chunk_owner(Some(Owner::default()));
         let answer =
             batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
-        self.state.free_dropped_keys(usize::MAX);
+        self.state_machine.free_dropped_keys(usize::MAX);
         let reply = answer.reply.as_deref().unwrap_or_default();
         // Drop a large reply, such as a popped element, or it would stay buffered in the state machine.
         if let Some(Handle { token, .. }) = Handle::read(reply) {
-            return self.call_in_slot(slot, Scope::default(), &Stage::Drop(&token).to_call());
+            return self.execute_in_slot(slot, Scope::default(), &Stage::Drop(&token).to_call());
         }
         match (answer.status, &reply[..reply.len().min(REPLY_PREFIX_BYTES)]) {
             (Status::Ok, [b'-', error @ ..]) => {
-                Err(ReplayError::Error(error.trim_ascii().escape_ascii().to_string()))
+                Err(ReplayError::CommandFailed(error.trim_ascii().escape_ascii().to_string()))
             }
             (Status::Ok, reply) => Ok(reply.to_vec()),
             (Status::ValueTooLarge, _) => Err(ReplayError::TooLarge),
-            (status, _) => Err(ReplayError::Error(format!("{status:?}"))),
+            (status, _) => Err(ReplayError::CommandFailed(format!("{status:?}"))),
         }
     }
 }

@@ -9,7 +9,7 @@ use super::commands::{Argv, CommandReader};
 use super::input_file::{InputFile, read_error};
 use super::manifest;
 use super::replay::AofReplay;
-use crate::report::{Progress, Report};
+use crate::report::{ProgressPrinter, Report};
 
 pub(super) const INCOMPLETE_LOG_ERROR: &str = "it is only a part of an append-only log, and lacks writes: name the whole \
                                      appendonlydir, with its manifest";
@@ -33,7 +33,7 @@ impl SourceFiles {
         {
             return Err(part.error(INCOMPLETE_LOG_ERROR));
         }
-        if let Some(log) = manifest::newer_log_beside(path) {
+        if let Some(log) = manifest::find_newer_aof_dir(path) {
             eprintln!("warning: {} is newer than {part}, and is not imported", log.display());
         }
         Ok(Self { files: vec![part], has_manifest: false })
@@ -75,9 +75,9 @@ impl SourceFiles {
         let Report { progress, skipped, .. } = report;
         let (mut replay, mut ranges) = (AofReplay::new(now_ms), Vec::new());
         for (number, part) in self.files.iter().enumerate() {
-            let range = self.commands_start(number, progress)?..part.size;
+            let range = self.first_command_offset(number, progress)?..part.size;
             let whole = read_commands(part, &range, "reading", progress, |words| {
-                replay.collect_keys(words);
+                replay.record_command_keys(words);
                 Ok(())
             })?;
             self.check_truncation(number, whole)?;
@@ -106,7 +106,11 @@ impl SourceFiles {
         (!is_commands).then_some(first)
     }
 
-    fn commands_start(&self, number: usize, progress: &mut Progress) -> Result<u64, Failure> {
+    fn first_command_offset(
+        &self,
+        number: usize,
+        progress: &mut ProgressPrinter,
+    ) -> Result<u64, Failure> {
         Ok(match self.snapshot().filter(|_| number == 0) {
             None => 0,
             Some(part) if part.may_have_commands() => part
@@ -141,7 +145,7 @@ fn read_commands(
     part: &InputFile,
     range: &Range<u64>,
     activity: &str,
-    progress: &mut Progress,
+    progress: &mut ProgressPrinter,
     mut visit: impl FnMut(Argv) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
     let mut commands =

@@ -6,9 +6,9 @@ use std::fmt::Write as _;
 use sunstar_rdb::{Collection, Item, Record, Type, TypeName, Value};
 
 use super::commands::{Argv, log_commands};
-use super::manifest::manifest_parts;
+use super::manifest::parse_manifest_entries;
 use super::replay::{AofReplay, IMPORT_ALL};
-use super::translation::translate;
+use super::translation::translate_command;
 use crate::selection::ImportAction;
 use crate::skipped::SkipLog;
 use crate::target::KeyContent;
@@ -30,12 +30,12 @@ fn string_item(database: u64, name: &str) -> Item {
 /// Replays `log` on top of `base`. Returns the sorted keys, followed by the report of skipped items.
 fn replay_log(base: &[Item], log: &str) -> String {
     let (mut replay, mut skipped) = (AofReplay::new(NOW_MS), SkipLog::new(None, true).unwrap());
-    log.split("; ").for_each(|line| replay.collect_keys(split_words(line)));
+    log.split("; ").for_each(|line| replay.record_command_keys(split_words(line)));
     for item in base {
         replay.load(item.clone(), &mut skipped).unwrap();
     }
     log.split("; ").for_each(|line| replay.run_command(split_words(line), &mut skipped).unwrap());
-    let untouched = base.iter().filter_map(|item| replay.filter_untouched(item.clone()));
+    let untouched = base.iter().filter_map(|item| replay.keep_if_not_replayed(item.clone()));
     let selected = untouched.map(|item| IMPORT_ALL.select_item(item).unwrap());
     let mut found: Vec<_> = selected.map(describe_action).collect();
     let keep = |selected| {
@@ -129,7 +129,7 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
         hash.push_expiring(number.to_string().as_bytes(), &[7; 30], deadline);
     }
     let fields = |hash: &Collection| -> BTreeSet<_> {
-        hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.deadlines()).collect()
+        hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.field_expiries()).collect()
     };
     let calls = crate::collections::to_commands(b"h", &hash, None);
     assert_eq!(fields(&collection_after(calls)), fields(&hash));
@@ -137,7 +137,7 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
 
 fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
     let (mut machine, mut found) = (super::replay_machine::ReplayMachine::new(), None);
-    calls.for_each(|call| _ = machine.call(0, &call).unwrap());
+    calls.for_each(|call| _ = machine.execute(0, &call).unwrap());
     let keep = |record: Record| {
         found = Some(record.value);
         Ok(())
@@ -203,7 +203,7 @@ fn newer_redis_syntax_is_translated_to_supported_commands() {
         ("HSETEX h FIELDS 1 a 1 PXAT 7", "HSETEX h FIELDS 1 a 1 PXAT 7"),
     ] {
         let expected: Vec<_> = plain.split("; ").map(split_words).collect();
-        assert_eq!(translate(split_words(logged), NOW_MS), expected, "{logged}");
+        assert_eq!(translate_command(split_words(logged), NOW_MS), expected, "{logged}");
     }
 }
 
@@ -229,5 +229,5 @@ fn a_log_that_is_cut_anywhere_ends_with_its_last_whole_transaction() {
 #[test]
 fn a_manifest_names_files_of_its_own_directory() {
     let manifest = "# log\nfile \"my log.1\" seq 1 type i startoffset 0\nfile ../a seq 1 type b\n";
-    assert_eq!(manifest_parts(manifest), [Some(("my log.1", "i")), None]);
+    assert_eq!(parse_manifest_entries(manifest), [Some(("my log.1", "i")), None]);
 }

@@ -17,8 +17,8 @@ pub(super) struct KeyAccess<'a> {
     pub(super) is_read: bool,
 }
 
-/// Translates a logged command into equivalent commands for a state machine whose clock is frozen at 0.
-pub(super) fn translate(mut words: Argv, now_ms: i64) -> Vec<Argv> {
+/// Translates an AOF command into equivalent commands for the replay's state machine, whose clock is frozen at 0.
+pub(super) fn translate_command(mut words: Argv, now_ms: i64) -> Vec<Argv> {
     match &words[0][..] {
         // Drop commands that change no key data. The producer state of `XADD … IDMP` is not imported from snapshots either.
         b"PING" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"XCFGSET" | b"XIDMPRECORD" => {
@@ -29,7 +29,7 @@ pub(super) fn translate(mut words: Argv, now_ms: i64) -> Vec<Argv> {
             return words.drain(1..).map(|key| vec![b"DEL".into(), key]).collect();
         }
         b"MSET" if words.len() % 2 == 1 => return split_into_sets(words.split_off(1), &[], now_ms),
-        b"MSETEX" if let Some(end) = end_of_pairs(&words) => {
+        b"MSETEX" if let Some(end) = msetex_options_start(&words) => {
             let mut options = words.split_off(end);
             options.retain(|word| !matches_any(word, &["NX", "XX"]));
             return split_into_sets(words.split_off(2), &options, now_ms);
@@ -50,7 +50,7 @@ pub(super) fn translate(mut words: Argv, now_ms: i64) -> Vec<Argv> {
     vec![words]
 }
 
-/// Returns the command table entry for `words`, if it is a command that groups execute.
+/// Returns the command table entry for the command `words`, if the group that owns its keys executes it unchanged.
 pub(super) fn command_spec(words: &Argv) -> Option<&'static Command> {
     Command::by_name(&words[0])
         .filter(|command| command.id.is_keyed())
@@ -105,12 +105,12 @@ fn split_into_sets(pairs: Argv, options: &[Vec<u8>], now_ms: i64) -> Vec<Argv> {
 }
 
 /// Returns the index of the first option in `MSETEX count key value … option …`.
-fn end_of_pairs(words: &Argv) -> Option<usize> {
+fn msetex_options_start(words: &Argv) -> Option<usize> {
     let count = usize::try_from(decimal::read(words.get(1)?)?).ok()?;
     (count < words.len() / 2).then(|| 2 + 2 * count)
 }
 
-/// Removes producer options, and the `LIMIT` that Redis leaves when it logs an approximate trim as an exact one.
+/// Removes `IDMP`, `IDMPAUTO`, and the `LIMIT` that Redis leaves when it logs an approximate trim as an exact one.
 ///
 /// Returns whether the command is a duplicate `XADD … IDMP`, which has no effect and is logged with `*` as its ID.
 fn drop_stream_options(words: &mut Argv) -> bool {

@@ -8,7 +8,7 @@ use sunstar_rdb::Value;
 
 use super::error::LiveError;
 use crate::options::DatabaseFilter;
-use crate::skipped::{Reason, Skip};
+use crate::skipped::{SkipReason, SkippedItem};
 use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
 /// The state of one key in the source.
@@ -28,7 +28,7 @@ pub(super) struct PendingChanges {
     pub(super) flushed_dbs: BTreeSet<u8>,
     /// The new state of each changed key, by database and name. `None` if it must be read from the source.
     pub(super) key_states: BTreeMap<(u8, Vec<u8>), Option<KeyState>>,
-    pub(super) skipped: Vec<Skip>,
+    pub(super) skipped: Vec<SkippedItem>,
     /// The total size of the commands added since the last `clear`.
     command_bytes: usize,
 }
@@ -47,7 +47,7 @@ impl PendingChanges {
     }
 
     /// Records a replicated command, and returns whether it is a write. Calls `keys` to get its keys if needed.
-    pub(super) fn add(
+    pub(super) fn record_command(
         &mut self,
         command: &[Vec<u8>],
         keys: impl FnOnce() -> Result<Vec<Vec<u8>>, LiveError>,
@@ -100,7 +100,9 @@ impl PendingChanges {
             (Some(Id::FLUSHDB), _) => {
                 self.databases.find(here).into_iter().for_each(|it| self.record_flushdb(it));
             }
-            (Some(Id::FLUSHALL), _) => self.databases.all().for_each(|it| self.record_flushdb(it)),
+            (Some(Id::FLUSHALL), _) => {
+                self.databases.selected().for_each(|it| self.record_flushdb(it));
+            }
             (Some(Id::SWAPDB), &[one, other])
                 if [database(one)?, database(other)?].map(|it| self.databases.find(it))
                     == [None; 2] => {}
@@ -117,7 +119,7 @@ impl PendingChanges {
     }
 
     /// Records a keyspace event. Even a removed key is reread, since the event of its re-creation may have been lost.
-    pub(super) fn add_event(&mut self, database: u64, key: &[u8], is_removal: bool) {
+    pub(super) fn add_keyspace_event(&mut self, database: u64, key: &[u8], is_removal: bool) {
         self.command_bytes += key.len();
         if !is_removal || self.databases.find(database).is_some() {
             self.record_key_state(database, key, None);
@@ -138,7 +140,10 @@ impl PendingChanges {
         if let Some(database) = self.databases.find(database) {
             self.key_states.insert((database, key.to_vec()), state);
         } else if state != Some(KeyState::Absent) {
-            self.skipped.push(Skip { reason: Reason::OtherDatabase(database), name: key.to_vec() });
+            self.skipped.push(SkippedItem {
+                reason: SkipReason::OtherDatabase(database),
+                name: key.to_vec(),
+            });
         }
     }
 }
@@ -147,18 +152,19 @@ impl PendingChanges {
 mod tests {
     use super::*;
 
-    fn changes_after(stream: &str) -> Result<PendingChanges, LiveError> {
-        changes_after_in(DatabaseFilter(Some(0)), stream)
+    fn parse_changes(stream: &str) -> Result<PendingChanges, LiveError> {
+        parse_filtered_changes(DatabaseFilter(Some(0)), stream)
     }
 
-    fn changes_after_in(
+    fn parse_filtered_changes(
         imported: DatabaseFilter,
         stream: &str,
     ) -> Result<PendingChanges, LiveError> {
         let mut changes = PendingChanges::new(imported);
         for line in stream.split("; ") {
             let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
-            changes.add(&command, || Ok(command.get(1).cloned().into_iter().collect()))?;
+            changes
+                .record_command(&command, || Ok(command.get(1).cloned().into_iter().collect()))?;
         }
         Ok(changes)
     }
@@ -166,7 +172,7 @@ mod tests {
     #[test]
     fn only_the_last_change_of_a_key_is_kept() {
         let stream = "SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9";
-        let changes = changes_after(stream).unwrap();
+        let changes = parse_changes(stream).unwrap();
         let present = KeyState::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
         assert_eq!(changes.flushed_dbs, [0].into());
         let states: Vec<_> = changes.key_states.into_values().collect();
@@ -176,28 +182,31 @@ mod tests {
     #[test]
     fn unselected_databases_are_skipped_except_for_move_and_copy() {
         let stream = "SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2";
-        let changes = changes_after(stream).unwrap();
+        let changes = parse_changes(stream).unwrap();
         assert!(changes.flushed_dbs.is_empty());
         let keys: Vec<_> = changes.key_states.into_keys().collect();
         assert_eq!(keys, [(0, b"c".into()), (0, b"d".into())]);
-        assert_eq!(changes.skipped, [Skip { reason: Reason::OtherDatabase(1), name: b"a".into() }]);
+        assert_eq!(
+            changes.skipped,
+            [SkippedItem { reason: SkipReason::OtherDatabase(1), name: b"a".into() }]
+        );
     }
 
     #[test]
     fn each_database_keeps_its_own_changes() {
         let stream = "SET a 0; SELECT 1; SET a 1; MOVE a 2; FLUSHDB; SET b 1; SELECT 16; SET c 1";
-        let changes = changes_after_in(DatabaseFilter(None), stream).unwrap();
+        let changes = parse_filtered_changes(DatabaseFilter(None), stream).unwrap();
         assert_eq!(changes.flushed_dbs, [1].into());
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
         assert_eq!(changes.key_states.into_keys().collect::<Vec<_>>(), keys);
-        let reason = Reason::OtherDatabase(16);
-        assert_eq!(changes.skipped, [Skip { reason, name: b"c".into() }]);
+        let reason = SkipReason::OtherDatabase(16);
+        assert_eq!(changes.skipped, [SkippedItem { reason, name: b"c".into() }]);
     }
 
     #[test]
     fn a_write_to_unknown_keys_stops_the_import() {
         for stream in ["SWAPDB 1 0", "EVAL script 0", "KEYLESS", "RESTORE-ASKING a 0 payload"] {
-            assert!(matches!(changes_after(stream), Err(LiveError::SourceChanged(_))), "{stream}");
+            assert!(matches!(parse_changes(stream), Err(LiveError::SourceChanged(_))), "{stream}");
         }
     }
 }

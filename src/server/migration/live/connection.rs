@@ -25,7 +25,7 @@ pub(super) struct Connection {
 /// How long Redis may be unresponsive. Equals its default `repl-timeout`.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-pub(super) const PAYLOAD_MAX: usize = 2 << 30;
+pub(super) const DUMP_BYTES_MAX: usize = 2 << 30;
 pub(super) const REPLY_DEPTH_MAX: usize = 16;
 
 impl Connection {
@@ -111,9 +111,9 @@ impl Connection {
         self.reply_reader.read_value(REPLY_DEPTH_MAX, LONG_VALUE_MAX)
     }
 
-    /// Reads a reply to `DUMP`, which is truncated only at [`PAYLOAD_MAX`].
-    pub(super) fn receive_payload(&mut self) -> Result<Reply, LiveError> {
-        self.reply_reader.read_value(1, PAYLOAD_MAX)
+    /// Reads a reply to `DUMP`, which is truncated only at [`DUMP_BYTES_MAX`].
+    pub(super) fn receive_dump(&mut self) -> Result<Reply, LiveError> {
+        self.reply_reader.read_value(1, DUMP_BYTES_MAX)
     }
 
     /// Returns whether data is available to read, waiting for at most `timeout`.

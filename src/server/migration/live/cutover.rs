@@ -10,13 +10,13 @@ use super::endpoint::Endpoint;
 use super::error::LiveError;
 use super::topology::{Role, info_field};
 
-/// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes. No real
-/// setup has so many replicas, so an outage is never mistaken for the cutover.
-pub(super) const FENCE_MIN_REPLICAS: i64 = 999;
+/// The `min-replicas-to-write` from which the source counts as deliberately read-only (*fenced*) for the cutover. No
+/// real setup has so many replicas, so an outage is never mistaken for the cutover.
+pub(super) const MIN_REPLICAS_TO_BLOCK_WRITES: i64 = 999;
 
 /// The phase that the import enters once it has applied all of the source's current data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TargetPhase {
+pub(super) enum CaughtUpPhase {
     Following,
     /// The user has asked to finish the import.
     Finished,
@@ -31,8 +31,9 @@ pub(super) struct CutoverMonitor {
     /// because a replica without a primary accepts no new link.
     pub(super) has_lost_primary: bool,
     endpoint: Endpoint,
-    /// The next import phase, and the primary offset that the replica must reach first. Read once, as pings raise it.
-    awaited_offset: Option<(TargetPhase, u64)>,
+    /// The import's next phase, and the replication offset that a source replica must reach first. The offset is read
+    /// from its primary only once, because replication pings keep raising it.
+    awaited_offset: Option<(CaughtUpPhase, u64)>,
 }
 
 impl CutoverMonitor {
@@ -60,15 +61,15 @@ impl CutoverMonitor {
         Ok(rejects_writes(connection)?.is_none().then_some(refusal))
     }
 
-    pub(super) fn target_phase(
+    pub(super) fn caught_up_phase(
         &mut self,
         source: &mut Connection,
         finish: bool,
-    ) -> Result<TargetPhase, LiveError> {
-        let unfenced = if finish { TargetPhase::Finished } else { TargetPhase::Following };
+    ) -> Result<CaughtUpPhase, LiveError> {
+        let unfenced = if finish { CaughtUpPhase::Finished } else { CaughtUpPhase::Following };
         let goal_of = |primary: &mut Connection| {
             rejects_writes(primary)
-                .map(|it| if it == Some(true) { TargetPhase::WritesBlocked } else { unfenced })
+                .map(|it| if it == Some(true) { CaughtUpPhase::WritesBlocked } else { unfenced })
         };
         if self.has_lost_primary {
             self.primary = connect_to_primary(&source.info("replication")?, &self.endpoint);
@@ -81,7 +82,7 @@ impl CutoverMonitor {
             match goal_of(primary).and_then(|goal| Ok((goal, primary.info("replication")?))) {
                 Err(LiveError::Transient(_) | LiveError::PrimaryLost(_)) => {
                     (self.primary, self.has_lost_primary, self.awaited_offset) = (None, true, None);
-                    return Ok(TargetPhase::Following);
+                    return Ok(CaughtUpPhase::Following);
                 }
                 answers => answers?,
             };
@@ -91,7 +92,7 @@ impl CutoverMonitor {
         };
         self.awaited_offset.take_if(|(earlier, _)| *earlier != goal);
         let (_, end) = *self.awaited_offset.get_or_insert((goal, written));
-        Ok(if received >= end { goal } else { TargetPhase::Following })
+        Ok(if received >= end { goal } else { CaughtUpPhase::Following })
     }
 }
 
@@ -120,5 +121,5 @@ fn rejects_writes(primary: &mut Connection) -> Result<Option<bool>, LiveError> {
     let settings = primary.config_get("min-replicas-*")?;
     let number = |name: &str| decimal::read(settings.get(name.as_bytes())?);
     let both = number("min-replicas-to-write").zip(number("min-replicas-max-lag"));
-    Ok(both.map(|(replicas, lag)| replicas >= FENCE_MIN_REPLICAS && lag > 0))
+    Ok(both.map(|(replicas, lag)| replicas >= MIN_REPLICAS_TO_BLOCK_WRITES && lag > 0))
 }

@@ -18,7 +18,7 @@ pub(super) enum LiveError {
     Permanent(String),
     /// The source has changed in a way that the import cannot follow. The message already suggests `--flush`.
     SourceChanged(String),
-    /// An error that the source did not cause.
+    /// An import error that the source Redis server did not cause.
     Other(Failure),
 }
 

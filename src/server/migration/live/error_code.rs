@@ -18,7 +18,7 @@ pub(super) enum ErrorCode {
     /// The server does not have the command, or it was renamed.
     UnknownCommand,
     /// The server is not in cluster mode.
-    NoCluster,
+    ClusterDisabled,
     /// An error with the generic code `ERR` that no other variant covers.
     GenericErr,
     Other,
@@ -34,7 +34,7 @@ impl ErrorCode {
             "NOPERM" => Self::Denied,
             "WRONGTYPE" => Self::WrongType,
             "ERR" if error.starts_with("ERR unknown command") => Self::UnknownCommand,
-            _ if error.contains("cluster support disabled") => Self::NoCluster,
+            _ if error.contains("cluster support disabled") => Self::ClusterDisabled,
             "ERR" => Self::GenericErr,
             _ => Self::Other,
         }
@@ -46,7 +46,7 @@ impl ErrorCode {
     }
 
     pub(super) const fn has_err_prefix(self) -> bool {
-        matches!(self, Self::UnknownCommand | Self::NoCluster | Self::GenericErr)
+        matches!(self, Self::UnknownCommand | Self::ClusterDisabled | Self::GenericErr)
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
             ("BUSYKEY Target key name already exists.", ErrorCode::Other),
             ("NOPERM User u has no permissions to run the 'dump' command", ErrorCode::Denied),
             ("ERR unknown command 'DUMP', with args beginning with: ", ErrorCode::UnknownCommand),
-            ("ERR This instance has cluster support disabled", ErrorCode::NoCluster),
+            ("ERR This instance has cluster support disabled", ErrorCode::ClusterDisabled),
             ("ERR The command has no key arguments", ErrorCode::GenericErr),
         ] {
             assert_eq!(ErrorCode::from_message(error), code, "{error}");

@@ -8,13 +8,13 @@ use sunstar_client::Reply;
 use sunstar_rdb::{TypeName, Value, payload};
 
 use super::changes::KeyState;
-use super::connection::{Connection, PAYLOAD_MAX};
+use super::connection::{Connection, DUMP_BYTES_MAX};
 use super::error::{LiveError, is_command_denied};
 use super::error_code::ErrorCode;
 use crate::report::unix_time_ms;
 use crate::target::BATCH_BYTES_MAX;
 
-pub(super) struct Fetcher {
+pub(super) struct KeyFetcher {
     pub(super) source: Connection,
     /// Whether the source has `PEXPIRETIME`, as Redis 7 does.
     has_pexpiretime: bool,
@@ -32,10 +32,10 @@ enum KeyInfo {
 
 const DUMMY_KEY: &str = "sunstar:import";
 
-/// The assumed size of a collection, for batching.
+/// The size assumed for a hash, list or other collection when limiting the bytes fetched in one batch.
 const ASSUMED_COLLECTION_BYTES: usize = 16 << 10;
 
-impl Fetcher {
+impl KeyFetcher {
     pub(super) fn new(mut source: Connection) -> Result<Self, LiveError> {
         let has_pexpiretime = !is_command_denied(&source.try_call(&["PEXPIRETIME", DUMMY_KEY])?);
         Ok(Self { source, has_pexpiretime, selected_database: 0 })
@@ -78,7 +78,7 @@ impl Fetcher {
                 self.source.send()?;
                 let asked_ms = unix_time_ms();
                 for at in first..=last {
-                    visit(keys[at], self.receive_state(probes[at], asked_ms)?)?;
+                    visit(keys[at], self.receive_key_state(probes[at], asked_ms)?)?;
                 }
                 (first, bytes) = (last + 1, 0);
             }
@@ -123,7 +123,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Queues the commands for a key, and returns the size of the value to expect.
+    /// Queues the commands that read a key's value and expiry from the source. Returns the value's expected size.
     fn queue_reads(&mut self, key: &[u8], probe: KeyInfo) -> usize {
         match probe {
             KeyInfo::String(length) => {
@@ -142,7 +142,7 @@ impl Fetcher {
         0
     }
 
-    fn receive_state(&mut self, probe: KeyInfo, asked_ms: i64) -> Result<KeyState, LiveError> {
+    fn receive_key_state(&mut self, probe: KeyInfo, asked_ms: i64) -> Result<KeyState, LiveError> {
         let value = match probe {
             KeyInfo::String(_) => {
                 return self.receive_string().and_then(|it| self.read_expiry(it, asked_ms));
@@ -174,8 +174,8 @@ impl Fetcher {
     }
 
     fn receive_collection(&mut self) -> Result<Option<Value>, LiveError> {
-        match self.source.receive_payload()? {
-            Reply::Bulk(bytes) if bytes.len() > PAYLOAD_MAX => Ok(Some(Value::TooLarge)),
+        match self.source.receive_dump()? {
+            Reply::Bulk(bytes) if bytes.len() > DUMP_BYTES_MAX => Ok(Some(Value::TooLarge)),
             Reply::Bulk(bytes) => {
                 payload::read_value(&bytes).map(Some).map_err(LiveError::permanent)
             }

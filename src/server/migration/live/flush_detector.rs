@@ -6,20 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A sample of keys from each non-empty database.
+/// Some key names from each non-empty source database. Successive samples are compared to detect a flush.
 pub(super) type KeySample = BTreeMap<u8, BTreeSet<Vec<u8>>>;
 
 #[derive(Default)]
 pub(super) struct FlushDetector {
-    /// The previous key sample, minus keys that have had events since. A database with events always has an entry.
+    /// The previous sample of keys, minus those with keyspace events since. Every database with an event has an entry.
     older_sample: KeySample,
     newer_sample: KeySample,
     /// The databases for which a flush since the start of the copy cannot be ruled out.
-    pub(super) maybe_flushed: BTreeSet<u8>,
+    pub(super) maybe_flushed_dbs: BTreeSet<u8>,
 }
 
 impl FlushDetector {
-    pub(super) fn add(&mut self, listing: KeySample) {
+    pub(super) fn add_sample(&mut self, listing: KeySample) {
         self.older_sample = std::mem::replace(&mut self.newer_sample, listing);
     }
 
@@ -29,11 +29,12 @@ impl FlushDetector {
         }
     }
 
-    /// Flags databases whose last two samples share no key. Call after each new sample, once earlier events are recorded.
+    /// Marks a database as possibly flushed if its last two key samples are disjoint. Call this after each new sample,
+    /// once the earlier keyspace events are recorded.
     pub(super) fn compare_samples(&mut self) {
         for (database, keys) in &self.older_sample {
             if self.newer_sample.get(database).is_none_or(|latest| latest.is_disjoint(keys)) {
-                self.maybe_flushed.insert(*database);
+                self.maybe_flushed_dbs.insert(*database);
             }
         }
     }

@@ -18,48 +18,48 @@ use sunstar_rdb::Item;
 
 use super::changes::{KeyState, PendingChanges};
 use super::connection::{Connection, IDLE_TIMEOUT};
-use super::cutover::{CutoverMonitor, TargetPhase, manual_cutover_hint};
+use super::cutover::{CaughtUpPhase, CutoverMonitor, manual_cutover_hint};
 use super::error::LiveError;
-use super::fetch::Fetcher;
+use super::fetch::KeyFetcher;
 use super::key_positions::KeyPositions;
 use super::replication::{ReplicationLink, StreamPosition, read_items, tmpdir_error};
 use super::topology::{Role, Shard, Topology, info_field};
 use crate::libraries::Libraries;
 use crate::options::Options;
 use crate::selection::{ImportAction, ImportFilter};
-use crate::skipped::{Reason, Skip, SkipOrigin};
+use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
 use crate::target::{KeyContent, KeyWrite, Target};
 
-/// How long changes are gathered before they are applied.
+/// How long the source's key changes are batched before they are written to the target cluster.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 const BACKOFF: Backoff = Backoff::from_millis(250, 2_000);
-/// How often a follower sends a keepalive to Redis while it processes a spooled snapshot.
+/// How often the import sends Redis a keepalive while it processes a snapshot saved in a temporary file.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const SPOOL_BUFFER_BYTES: usize = 256 << 10;
 
 /// The replication lag below which the import counts as caught up.
 const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 
-/// The maximum number of consecutive snapshots without catching up. Each one makes the source fork.
+/// How many full copies in a row the import may take without catching up. Each snapshot makes the source fork.
 const FULL_SYNCS_MAX: u32 = 3;
 
 pub(super) struct ImportJob {
     pub(super) options: Options,
-    pub(super) selection: ImportFilter,
+    pub(super) filter: ImportFilter,
     pub(super) topology: Topology,
     /// Set by `--once` or SIGUSR1: finish without waiting for the source to reject writes.
     pub(super) finish_requested: Arc<AtomicBool>,
-    /// Whether followers may write to the target. With `--flush`, set only once all first snapshots are validated.
+    /// Whether the import may write to the target. With `--flush`, set once each primary's first snapshot is validated.
     pub(super) may_write: AtomicBool,
-    /// Set by the supervisor once all followers have finished.
+    /// Stops the per-primary import threads. Set by the supervising thread once all of them have finished.
     pub(super) should_stop: AtomicBool,
 }
 
-/// A message from a follower thread to the supervisor.
+/// A message from a thread that imports one source primary to the thread that supervises the import.
 pub(super) enum FollowerEvent {
     /// A new snapshot of the source has started, which replaces any earlier one.
     SnapshotStarted,
-    Skipped(Skip, SkipOrigin),
+    Skipped(SkippedItem, SkipOrigin),
     FunctionLibraries(Libraries),
     Status(FollowerStatus),
     Failed(Failure),
@@ -67,7 +67,7 @@ pub(super) enum FollowerEvent {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct FollowerStatus {
-    pub(super) phase: Phase,
+    pub(super) phase: ImportPhase,
     pub(super) keys: u64,
     pub(super) keys_expected: u64,
     pub(super) change_count: u64,
@@ -76,15 +76,15 @@ pub(super) struct FollowerStatus {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(super) enum ImportPhase {
     #[default]
     Connecting,
     Checking,
-    /// The follower has validated its snapshot, and waits for `ImportJob::may_write`.
+    /// The source primary's snapshot has been validated, and the import waits for `ImportJob::may_write`.
     ReadyToWrite,
     Copying,
     CatchingUp,
-    /// The follower has caught up, and applies changes as they arrive.
+    /// The import has caught up with the source primary, and applies its changes as they arrive.
     Following,
     /// All writes made before the user asked to finish the import have been applied.
     Finished,
@@ -92,18 +92,18 @@ pub(super) enum Phase {
     SourceWritesBlocked,
 }
 
-impl From<TargetPhase> for Phase {
-    fn from(goal: TargetPhase) -> Self {
+impl From<CaughtUpPhase> for ImportPhase {
+    fn from(goal: CaughtUpPhase) -> Self {
         match goal {
-            TargetPhase::Following => Self::Following,
-            TargetPhase::Finished => Self::Finished,
-            TargetPhase::WritesBlocked => Self::SourceWritesBlocked,
+            CaughtUpPhase::Following => Self::Following,
+            CaughtUpPhase::Finished => Self::Finished,
+            CaughtUpPhase::WritesBlocked => Self::SourceWritesBlocked,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Pass {
+enum ImportPass {
     Checking,
     Writing,
     CheckAndWrite,
@@ -117,23 +117,23 @@ pub(super) struct Follower<'a> {
     target: Target,
     status: FollowerStatus,
     libraries: Libraries,
-    /// Whether this follower has already reported that the source denies `FUNCTION LIST`.
+    /// Whether the import has already reported that this source primary denies `FUNCTION LIST`.
     function_list_denied: bool,
-    /// Whether this follower uses `SCAN` instead of replication.
+    /// Whether the source primary is copied with `SCAN` instead of through replication.
     uses_scan: bool,
     /// The last reason shown to the user for why the import cannot detect that the source rejects writes.
     cutover_warning: Option<&'static str>,
     /// The replication ID of the first snapshot or, with `SCAN`, the server's `run_id`.
     source_id: Option<String>,
     /// The replication offset up to which all writes are applied or buffered. `None` until a snapshot is loaded.
-    offset: Option<u64>,
-    /// The number of full copies started since this follower last caught up with the source.
+    replication_offset: Option<u64>,
+    /// The number of full copies of the source primary started since the import last caught up with it.
     full_sync_count: u32,
     clock: Clock,
     /// The start of the current wait for data from the primary, used to detect a stalled connection.
     idle_since: Time,
-    /// When snapshot progress was last reported to the supervisor.
-    reported_at: Time,
+    /// When the progress of reading the snapshot was last reported to the import's supervising thread.
+    progress_reported_at: Time,
     last_keepalive_at: Time,
 }
 
@@ -158,10 +158,10 @@ impl Follower<'_> {
                 uses_scan: job.options.scan || job.topology.role == Role::Unknown,
                 cutover_warning: None,
                 source_id: None,
-                offset: None,
+                replication_offset: None,
                 full_sync_count: 0,
                 idle_since: clock.now(),
-                reported_at: clock.now(),
+                progress_reported_at: clock.now(),
                 last_keepalive_at: clock.now(),
                 clock,
             };
@@ -175,7 +175,7 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn replicate_with_retries(&mut self) -> Result<(), LiveError> {
         let (mut changes, mut last_cause) =
-            (PendingChanges::new(self.job.selection.databases), String::new());
+            (PendingChanges::new(self.job.filter.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(LiveError::Transient(cause) | LiveError::PrimaryLost(cause))
@@ -185,11 +185,11 @@ impl Follower<'_> {
                 }
                 outcome => return outcome,
             };
-            if self.status.phase != Phase::Connecting || cause != last_cause {
+            if self.status.phase != ImportPhase::Connecting || cause != last_cause {
                 eprintln!("Redis at {}: {cause}; reconnecting", self.shard.primary);
             }
             last_cause = cause;
-            self.enter_phase(Phase::Connecting);
+            self.enter_phase(ImportPhase::Connecting);
             // Flush buffered writes first: they are unordered, and the retry will write the same keys again.
             self.target.flush()?;
             let delay = BACKOFF.after_failing(self.clock.now().since(self.idle_since));
@@ -202,7 +202,7 @@ impl Follower<'_> {
         if self.uses_scan {
             return self.import_by_scan(&mut cutover);
         }
-        let resume = self.source_id.clone().zip(self.offset);
+        let resume = self.source_id.clone().zip(self.replication_offset);
         let resume =
             resume.map(|(replication_id, offset)| StreamPosition { replication_id, offset });
         let Some(mut link) = ReplicationLink::open(&self.shard.primary, resume.as_ref())? else {
@@ -217,12 +217,12 @@ impl Follower<'_> {
             return Err(source_replaced_error());
         }
         if link.has_snapshot {
-            *changes = PendingChanges::new(self.job.selection.databases);
+            *changes = PendingChanges::new(self.job.filter.databases);
             self.copy_snapshot(&mut link)?;
             changes.current_db = link.initial_database;
         }
         if self.job.options.dry_run {
-            self.enter_phase(Phase::Finished);
+            self.enter_phase(ImportPhase::Finished);
             return Ok(());
         }
         self.follow_stream(&mut link, changes, &mut cutover)
@@ -241,12 +241,13 @@ impl Follower<'_> {
             let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
-        let databases = self.job.selection.databases;
+        let databases = self.job.filter.databases;
         self.status.keys_expected =
-            databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
+            databases.selected().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.job.may_write.load(Ordering::Relaxed) {
-            fetcher
-                .check_permissions(databases.all().any(|it| it != 0 && keys_in(it).is_some()))?;
+            fetcher.check_permissions(
+                databases.selected().any(|it| it != 0 && keys_in(it).is_some()),
+            )?;
         }
         Ok(cutover)
     }
@@ -270,21 +271,21 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn target_phase(
+    fn caught_up_phase(
         &mut self,
         cutover: &mut CutoverMonitor,
         source: &mut Connection,
-    ) -> Result<TargetPhase, LiveError> {
+    ) -> Result<CaughtUpPhase, LiveError> {
         let had_lost_primary = cutover.has_lost_primary;
         let goal =
-            cutover.target_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
+            cutover.caught_up_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
         if cutover.has_lost_primary != had_lost_primary {
             self.warn_if_manual_cutover(cutover, source)?;
         }
         Ok(goal)
     }
 
-    /// Counts a full copy, and fails with the message `message` if there have been too many in a row.
+    /// Records the start of a full copy of the source. Fails with `message` if there have been too many in a row.
     fn begin_copy(&mut self, message: &str) -> Result<(), LiveError> {
         self.full_sync_count += 1;
         if self.full_sync_count > FULL_SYNCS_MAX {
@@ -299,23 +300,26 @@ impl Follower<'_> {
              client-output-buffer-limit for replicas, and import again with --flush",
         )?;
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
-        (self.offset, self.status.keys, self.libraries) = (None, 0, Libraries::default());
+        (self.replication_offset, self.status.keys, self.libraries) =
+            (None, 0, Libraries::default());
         self.send_event(FollowerEvent::SnapshotStarted);
         if self.job.may_write.load(Ordering::Relaxed) {
-            self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
-            link.read_snapshot(io::sink(), |item| self.handle_item(item, Pass::CheckAndWrite))?;
+            self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
+            link.read_snapshot(io::sink(), |item| {
+                self.handle_snapshot_item(item, ImportPass::CheckAndWrite)
+            })?;
             self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         } else {
             let snapshot = self.spool_and_validate(link)?;
-            self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
+            self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
                 self.send_keepalive(link);
-                self.handle_item(item, Pass::Writing)
+                self.handle_snapshot_item(item, ImportPass::Writing)
             })?;
         }
         self.target.flush()?;
-        self.offset = Some(link.position.offset);
+        self.replication_offset = Some(link.position.offset);
         Ok(())
     }
 
@@ -326,19 +330,22 @@ impl Follower<'_> {
     ) -> Result<BufReader<File>, LiveError> {
         let mut file = tempfile::tempfile().map_err(tmpdir_error)?;
         let copy = BufWriter::with_capacity(SPOOL_BUFFER_BYTES, &file);
-        link.read_snapshot(copy, |item| self.handle_item(item, Pass::Checking))?;
+        link.read_snapshot(copy, |item| self.handle_snapshot_item(item, ImportPass::Checking))?;
         file.rewind().map_err(tmpdir_error)?;
         let mut fetcher = self.open_fetcher()?;
         self.verify_source(&mut fetcher.source)?;
         self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
-        self.await_writable(|follower| follower.send_keepalive(link))?;
+        self.await_write_approval(|follower| follower.send_keepalive(link))?;
         Ok(BufReader::with_capacity(SPOOL_BUFFER_BYTES, file))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
-    fn await_writable(&mut self, mut on_wait: impl FnMut(&mut Self)) -> Result<(), LiveError> {
+    fn await_write_approval(
+        &mut self,
+        mut on_wait: impl FnMut(&mut Self),
+    ) -> Result<(), LiveError> {
         self.target.finish_acl_checks()?;
-        self.enter_phase(Phase::ReadyToWrite);
+        self.enter_phase(ImportPhase::ReadyToWrite);
         while !self.job.may_write.load(Ordering::Relaxed) {
             on_wait(self);
             std::thread::sleep(BATCH_INTERVAL);
@@ -355,29 +362,35 @@ impl Follower<'_> {
         }
     }
 
-    fn handle_item(&mut self, item: Item, pass: Pass) -> Result<(), LiveError> {
+    fn handle_snapshot_item(&mut self, item: Item, pass: ImportPass) -> Result<(), LiveError> {
         self.idle_since = self.clock.now();
-        if self.idle_since.since(self.reported_at) > BATCH_INTERVAL.into() {
-            self.reported_at = self.idle_since;
-            self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+        if self.idle_since.since(self.progress_reported_at) > BATCH_INTERVAL.into() {
+            self.progress_reported_at = self.idle_since;
+            self.enter_phase(if pass == ImportPass::Checking {
+                ImportPhase::Checking
+            } else {
+                ImportPhase::Copying
+            });
         }
-        let skip = match self.job.selection.select_item(item)? {
+        let skip = match self.job.filter.select_item(item)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
-                return if pass == Pass::Checking {
+                return if pass == ImportPass::Checking {
                     Ok(self.target.check_permission(write)?)
                 } else {
                     Ok(self.target.push(write)?)
                 };
             }
-            ImportAction::Write(write) => Skip { reason: Reason::UnownedSlot, name: write.key },
+            ImportAction::Write(write) => {
+                SkippedItem { reason: SkipReason::UnownedSlot, name: write.key }
+            }
             ImportAction::Library(code) => {
                 self.libraries.add(code);
                 return Ok(());
             }
             ImportAction::Skip(skip) => skip,
         };
-        if pass != Pass::Writing {
+        if pass != ImportPass::Writing {
             self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::Snapshot(self.shard_index)));
         }
         Ok(())
@@ -393,7 +406,7 @@ impl Follower<'_> {
     ) -> Result<(), LiveError> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.should_stop.load(Ordering::Relaxed) {
-            let goal = self.target_phase(cutover, &mut fetcher.source)?;
+            let goal = self.caught_up_phase(cutover, &mut fetcher.source)?;
             let (end, started) = (self.fetch_source_offset(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
@@ -412,22 +425,24 @@ impl Follower<'_> {
                         "its stream of writes has stalled".to_owned(),
                     ));
                 }
-                // Lag alone does not lower the phase, because expiry advances the offset even while Redis rejects writes.
-                self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
+                // Lag alone does not move the import back a phase: expiring keys advance the offset even while Redis
+                // rejects writes.
+                self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
             }
             self.update_phase(goal, started);
         }
         Ok(())
     }
 
-    /// Updates the phase after all writes up to the time `started` have been applied.
-    fn update_phase(&mut self, goal: TargetPhase, started: Time) {
+    /// Updates the import's phase once the source's writes up to the time `started` have reached the target.
+    fn update_phase(&mut self, goal: CaughtUpPhase, started: Time) {
         self.idle_since = self.clock.now();
-        if goal > TargetPhase::Following || self.idle_since.since(started) < CAUGHT_UP_LAG.into() {
+        if goal > CaughtUpPhase::Following || self.idle_since.since(started) < CAUGHT_UP_LAG.into()
+        {
             self.full_sync_count = 0;
             self.enter_phase(goal.into());
         } else {
-            self.enter_phase(Phase::CatchingUp);
+            self.enter_phase(ImportPhase::CatchingUp);
         }
     }
 
@@ -441,12 +456,14 @@ impl Follower<'_> {
         while !changes.is_full()
             && let Some(command) = link.next_command(BATCH_INTERVAL)?
         {
-            self.status.change_count += u64::from(changes.add(&command, || keys_of(&command))?);
+            self.status.change_count +=
+                u64::from(changes.record_command(&command, || keys_of(&command))?);
             if command[0] == b"FUNCTION" {
                 changes.skipped.extend(self.libraries.apply_command(&command).err());
                 self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
             }
-            (self.offset, self.idle_since) = (Some(link.position.offset), self.clock.now());
+            (self.replication_offset, self.idle_since) =
+                (Some(link.position.offset), self.clock.now());
             if self.idle_since.since(started) > BATCH_INTERVAL.into() {
                 break;
             }
@@ -458,7 +475,7 @@ impl Follower<'_> {
     fn apply_changes(
         &mut self,
         changes: &mut PendingChanges,
-        fetcher: &mut Fetcher,
+        fetcher: &mut KeyFetcher,
     ) -> Result<(), LiveError> {
         if !changes.flushed_dbs.is_empty() {
             let primary = &self.shard.primary;
@@ -467,9 +484,11 @@ impl Follower<'_> {
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (&(database, ref key), state) in &changes.key_states {
-            match (self.job.selection.key_skip_reason(key), state) {
+            match (self.job.filter.key_skip_reason(key), state) {
                 (Some(_), Some(KeyState::Absent)) => {}
-                (Some(reason), _) => changes.skipped.push(Skip { reason, name: key.clone() }),
+                (Some(reason), _) => {
+                    changes.skipped.push(SkippedItem { reason, name: key.clone() });
+                }
                 _ if !self.owns_key(key) => return Err(LiveError::resharded()),
                 (None, Some(state)) => self.write_key(database, key, state.clone())?,
                 (None, None) => unknown.entry(database).or_default().push(key.as_slice()),
@@ -489,12 +508,12 @@ impl Follower<'_> {
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
     fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> Result<(), LiveError> {
         if let KeyState::Present { value, expiry_ms } = state {
-            match self.job.selection.select_key(database, key.to_vec(), value, expiry_ms) {
+            match self.job.filter.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
                 Err(skip) => self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::LaterWrite)),
             }
         }
-        if database != 0 && !self.job.selection.limits.supports_collections {
+        if database != 0 && !self.job.filter.limits.supports_collections {
             return Ok(());
         }
         let deletion =
@@ -513,7 +532,8 @@ impl Follower<'_> {
         let info = source.info("replication")?;
         self.job.topology.verify(source)?;
         let is_same = if self.uses_scan {
-            // Use `run_id`, because the replication ID of a server without replicas changes when one connects.
+            // Identify the source by `run_id`, as the replication ID of a server without replicas changes when one
+            // connects.
             let process =
                 info_field(&source.info("server")?, "run_id").unwrap_or_default().to_owned();
             *self.source_id.get_or_insert_with(|| process.clone()) == process
@@ -525,8 +545,8 @@ impl Follower<'_> {
         if is_same && has_same_role { Ok(info) } else { Err(source_replaced_error()) }
     }
 
-    fn open_fetcher(&self) -> Result<Fetcher, LiveError> {
-        Fetcher::new(Connection::open(&self.shard.primary)?)
+    fn open_fetcher(&self) -> Result<KeyFetcher, LiveError> {
+        KeyFetcher::new(Connection::open(&self.shard.primary)?)
     }
 
     fn owns_key(&self, key: &[u8]) -> bool {
@@ -537,13 +557,13 @@ impl Follower<'_> {
         self.clock.now().since(self.idle_since) > time.into()
     }
 
-    fn enter_phase(&mut self, phase: Phase) {
+    fn enter_phase(&mut self, phase: ImportPhase) {
         self.status.phase = phase;
         self.send_event(FollowerEvent::Status(self.status));
     }
 
     fn send_event(&self, event: FollowerEvent) {
-        // Sending fails only if the supervisor is gone, in which case the process is about to exit.
+        // Sending fails only if the supervising thread has stopped receiving, and then the process is about to exit.
         let _ = self.event_sender.send((self.shard_index, event));
     }
 }

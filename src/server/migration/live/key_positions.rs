@@ -21,7 +21,7 @@ impl KeyPositions {
         let name = &command[0];
         if !self.0.contains_key(name) {
             let info = source.call(&["COMMAND", "INFO", &String::from_utf8_lossy(name)])?;
-            self.0.insert(name.clone(), fixed_positions(&info));
+            self.0.insert(name.clone(), fixed_key_positions(&info));
         }
         if let Some(keys) = self.0[name] {
             let positions = keys.find(command.len(), |at| &command[at]);
@@ -38,7 +38,7 @@ impl KeyPositions {
     }
 }
 
-pub(super) fn fixed_positions(info: &Reply) -> Option<KeySpec> {
+pub(super) fn fixed_key_positions(info: &Reply) -> Option<KeySpec> {
     use Reply::{Array, Integer, Simple};
     let Array(commands) = info else { return None };
     let [Array(fields)] = &commands[..] else { return None };

@@ -46,9 +46,9 @@ use super::options::Options;
 use super::report::Report;
 use super::selection::ImportFilter;
 use super::target::Target;
-use cutover::{FENCE_MIN_REPLICAS, manual_cutover_hint};
+use cutover::{MIN_REPLICAS_TO_BLOCK_WRITES, manual_cutover_hint};
 use endpoint::Endpoint;
-use follower::{Follower, FollowerEvent, FollowerStatus, ImportJob, Phase};
+use follower::{Follower, FollowerEvent, FollowerStatus, ImportJob, ImportPhase};
 use topology::Topology;
 
 const EVENT_QUEUE_CAPACITY: usize = 64;
@@ -63,20 +63,14 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     let topology = Topology::discover(&seed).map_err(|error| error.into_failure(&seed))?;
     let mut target = Target::connect(options)?;
     target.check_empty(options, databases)?;
-    let selection = ImportFilter { databases, limits: target.limits()? };
+    let filter = ImportFilter { databases, limits: target.limits()? };
     let finish_requested = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
         .map_err(Failure::general)?;
     let (may_write, should_stop) = ((options.dry_run || !options.flush).into(), false.into());
     let options = options.clone();
-    let job = Arc::new(ImportJob {
-        options,
-        selection,
-        topology,
-        finish_requested,
-        may_write,
-        should_stop,
-    });
+    let job =
+        Arc::new(ImportJob { options, filter, topology, finish_requested, may_write, should_stop });
     let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
@@ -87,7 +81,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     supervise_followers(&job, events, &mut target, report)
 }
 
-/// Handles the follower threads' events. Succeeds only after all have exited, so that none overwrites a client's write.
+/// Supervises the per-primary import threads. Succeeds only after all exit, so none overwrites a client's write.
 fn supervise_followers(
     job: &ImportJob,
     events: Receiver<(usize, FollowerEvent)>,
@@ -102,8 +96,8 @@ fn supervise_followers(
             FollowerEvent::Failed(failure) => return Err(failure),
             FollowerEvent::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
             FollowerEvent::SnapshotStarted => {
-                report.may_have_written = true;
-                report.skipped.reset_snapshot(number);
+                report.may_have_written_keys = true;
+                report.skipped.reset_snapshot_counts(number);
             }
             FollowerEvent::FunctionLibraries(all) => {
                 registry.set_libraries(number, all, &mut report.skipped)?;
@@ -113,65 +107,66 @@ fn supervise_followers(
         report.imported_keys = statuses.iter().map(|status| status.keys).sum();
         report.change_count = statuses.iter().map(|status| status.change_count).sum();
         report.progress.show(|| describe_progress(&statuses));
-        let phase = slowest_phase(&statuses);
-        if phase == Phase::ReadyToWrite && !job.options.skip_unsupported {
+        let phase = least_advanced_phase(&statuses);
+        if phase == ImportPhase::ReadyToWrite && !job.options.skip_unsupported {
             // Report conflicting libraries now. Otherwise they would fail the import after the target has been flushed.
             registry.report_differences(&mut report.skipped)?;
         }
-        if phase == Phase::ReadyToWrite || phase >= Phase::CatchingUp {
+        if phase == ImportPhase::ReadyToWrite || phase >= ImportPhase::CatchingUp {
             report.skipped.check_skips_allowed()?;
             registry.update_target(target, &mut report.skipped)?;
-            report.library_count = registry.stored_count();
+            report.library_count = registry.stored_library_count();
             report.skipped.check_skips_allowed()?;
         }
-        if phase == Phase::ReadyToWrite {
+        if phase == ImportPhase::ReadyToWrite {
             report.skipped.flush()?;
             job.may_write.store(true, Ordering::Relaxed);
         }
-        if phase >= Phase::Finished {
+        if phase >= ImportPhase::Finished {
             job.should_stop.store(true, Ordering::Relaxed);
-        } else if phase == Phase::Following && !std::mem::replace(&mut has_prompted, true) {
+        } else if phase == ImportPhase::Following && !std::mem::replace(&mut has_prompted, true) {
             report.skipped.flush()?;
             let step = if statuses.iter().any(|status| status.needs_manual_cutover) {
                 manual_cutover_hint()
             } else {
                 format!(
-                    "run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE_MIN_REPLICAS}"
+                    "run this on every Redis node: CONFIG SET min-replicas-to-write {MIN_REPLICAS_TO_BLOCK_WRITES}"
                 )
             };
             eprintln!("{}caught up. To switch, {step}", report.skipped);
         }
     }
-    if slowest_phase(&statuses) < Phase::Finished {
+    if least_advanced_phase(&statuses) < ImportPhase::Finished {
         let cause = "the source changed during the switch: import again with --flush";
         return Err(Failure::general(cause).mark_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check_skips_allowed()?;
-    report.source_fenced = Some(slowest_phase(&statuses) == Phase::SourceWritesBlocked);
+    report.source_writes_blocked =
+        Some(least_advanced_phase(&statuses) == ImportPhase::SourceWritesBlocked);
     Ok(())
 }
 
-fn slowest_phase(statuses: &[FollowerStatus]) -> Phase {
+fn least_advanced_phase(statuses: &[FollowerStatus]) -> ImportPhase {
     statuses.iter().map(|status| status.phase).min().unwrap_or_default()
 }
 
 fn describe_progress(statuses: &[FollowerStatus]) -> String {
     let sum =
         |field: fn(&FollowerStatus) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
-    match slowest_phase(statuses) {
-        Phase::Connecting => "waiting for Redis".to_owned(),
-        Phase::Checking | Phase::ReadyToWrite => {
+    match least_advanced_phase(statuses) {
+        ImportPhase::Connecting => "waiting for Redis".to_owned(),
+        ImportPhase::Checking | ImportPhase::ReadyToWrite => {
             format!("checking: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
         }
-        Phase::Copying => {
+        ImportPhase::Copying => {
             format!("copying: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
         }
         _ => format!(
             "following: {} writes, {} bytes behind, {} of {} primaries fenced",
             sum(|it| it.change_count),
             sum(|it| it.lag_bytes),
-            sum(|it| (it.phase == Phase::SourceWritesBlocked).into()),
+            sum(|it| (it.phase == ImportPhase::SourceWritesBlocked).into()),
             statuses.len()
         ),
     }

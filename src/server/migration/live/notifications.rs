@@ -25,7 +25,7 @@ pub(super) enum Notification {
         key: Vec<u8>,
         is_removal: bool,
     },
-    /// The events of all writes before [`Subscription::send_barrier`] have been read.
+    /// The reply to [`Subscription::send_barrier`]: the keyspace events of all earlier writes have been read.
     Barrier,
     Other,
 }
@@ -41,7 +41,7 @@ impl Subscription {
         }
     }
 
-    /// Sends a barrier by subscribing again: the reply is ordered with the events, and needs no extra permission.
+    /// Marks the stream position by resubscribing: the reply is ordered with the events and needs no new permission.
     pub(super) fn send_barrier(&mut self) -> Result<(), LiveError> {
         self.0.queue(&SUBSCRIBE_COMMAND);
         self.0.send()
@@ -88,7 +88,8 @@ const MAYBE_EVENTLESS_COMMANDS: &str =
     "debug replicaof slaveof xack xackdel xautoclaim xclaim xnack xreadgroup";
 
 /// Redis commands that Sunstar lacks, but that never change a key without emitting a keyspace event.
-const EVENT_SAFE_COMMANDS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
+const NO_SILENT_WRITE_COMMANDS: &str =
+    "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
 /// A sample of the source's settings and command counts, used to detect writes that keyspace events missed.
 pub(super) struct EventCoverage {
@@ -97,21 +98,24 @@ pub(super) struct EventCoverage {
     /// The call count of each command, from `INFO commandstats`. Empty if that is denied.
     call_counts: BTreeMap<String, u64>,
     /// The source's count of configuration changes, just before and just after `notify-keyspace-events` was read.
-    config_changes: [i128; 2],
+    config_change_counts: [i128; 2],
 }
 
 impl EventCoverage {
     pub(super) fn sample(source: &mut Connection) -> Result<Self, LiveError> {
         const EVENTS_SETTING: &str = "notify-keyspace-events";
-        let before =
-            Self::new(None, &source.info("commandstats")?).config_changes(source.config_get_count);
+        let before = Self::new(None, &source.info("commandstats")?)
+            .count_config_changes(source.config_get_count);
         let classes = source.config_get(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
         let now = Self::new(classes, &source.info("commandstats")?);
-        Ok(Self { config_changes: [before, now.config_changes(source.config_get_count)], ..now })
+        Ok(Self {
+            config_change_counts: [before, now.count_config_changes(source.config_get_count)],
+            ..now
+        })
     }
 
     /// Counts configuration changes. Before Redis 7, all `CONFIG` calls count, except the import's `own_calls`.
-    fn config_changes(&self, own_calls: u64) -> i128 {
+    fn count_config_changes(&self, own_calls: u64) -> i128 {
         match self.call_count("config") {
             0 => self.call_count("config|set").into(),
             all => i128::from(all) - i128::from(own_calls),
@@ -124,25 +128,25 @@ impl EventCoverage {
             Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
         };
         let call_counts = statistics.lines().filter_map(calls).collect();
-        Self { event_classes, call_counts, config_changes: [0; 2] }
+        Self { event_classes, call_counts, config_change_counts: [0; 2] }
     }
 
     /// Returns whether keyspace events are known to have missed a change since the sample `earlier`.
-    pub(super) fn has_gap_since(&self, earlier: &Self) -> bool {
+    pub(super) fn has_missed_write_since(&self, earlier: &Self) -> bool {
         self.event_classes != earlier.event_classes
             || self.call_counts.is_empty() != earlier.call_counts.is_empty()
             || EVENTLESS_COMMANDS.iter().any(|it| self.call_count(it) != earlier.call_count(it))
     }
 
-    /// Returns why events may have missed a write since `earlier`. Module commands, as for vector sets, may emit none.
-    pub(super) fn possible_gap_since(&self, earlier: &Self) -> Option<String> {
+    /// Returns why a write since the sample `earlier` may lack a keyspace event, as with module commands (vector sets).
+    pub(super) fn missed_write_risk_since(&self, earlier: &Self) -> Option<String> {
         if earlier.call_counts.iter().any(|(name, &count)| self.call_count(name) < count)
             || self.call_count("config|resetstat") != earlier.call_count("config|resetstat")
         {
             return Some("has reset its statistics, which may hide a flush".to_owned());
         }
-        // Allow one `CONFIG SET`, such as the one that blocks writes: turning events off and on again takes two.
-        if self.config_changes[1] - earlier.config_changes[0] > 1 {
+        // One `CONFIG SET`, such as the one that blocks writes, is safe: turning keyspace events off and on takes two.
+        if self.config_change_counts[1] - earlier.config_change_counts[0] > 1 {
             return Some(
                 "has run CONFIG several times, which may have paused its events".to_owned(),
             );
@@ -151,7 +155,7 @@ impl EventCoverage {
             let command = name.split('|').next().unwrap_or_default();
             let is_in = |list: &str| list.split(' ').any(|it| it == command);
             Command::named(command.as_bytes()).is_some() && !is_in(MAYBE_EVENTLESS_COMMANDS)
-                || is_in(EVENT_SAFE_COMMANDS)
+                || is_in(NO_SILENT_WRITE_COMMANDS)
         };
         let grown =
             self.call_counts.iter().filter(|&(name, &count)| count > earlier.call_count(name));
@@ -163,8 +167,8 @@ impl EventCoverage {
         self.call_counts.get(command).copied().unwrap_or(0)
     }
 
-    /// Returns why keyspace events may miss writes. With `is_trusted`, hidden settings are assumed to be correct.
-    pub(super) fn gap_reason(&self, is_trusted: bool) -> Option<&'static str> {
+    /// Returns why keyspace events may miss writes. With `is_trusted`, settings that Redis hides count as correct.
+    pub(super) fn missed_write_risk(&self, is_trusted: bool) -> Option<&'static str> {
         let has = |classes: &[u8], wanted: &[u8]| wanted.iter().all(|it| classes.contains(it));
         let is_all =
             |it| (has(it, b"A") || has(it, b"g$lshzxet")) && (has(it, b"E") || has(it, b"K"));
@@ -210,20 +214,22 @@ mod tests {
             EventCoverage::new(None, &statistics)
         };
         for harmless in ["set:calls=3", "xgroup|create:calls=1", "VADD:calls=0,rejected_calls=1"] {
-            assert_eq!(after(harmless).possible_gap_since(&earlier), None, "{harmless}");
-            assert!(!after(harmless).has_gap_since(&earlier));
+            assert_eq!(after(harmless).missed_write_risk_since(&earlier), None, "{harmless}");
+            assert!(!after(harmless).has_missed_write_since(&earlier));
         }
-        assert!(after("VADD:calls=1").possible_gap_since(&earlier).unwrap().contains("VADD"));
-        assert!(after("xack:calls=1").possible_gap_since(&earlier).unwrap().contains("xack"));
-        assert!(at("info:calls=2").possible_gap_since(&earlier).unwrap().contains("reset"));
-        assert!(after("flushdb:calls=1").has_gap_since(&earlier));
+        assert!(after("VADD:calls=1").missed_write_risk_since(&earlier).unwrap().contains("VADD"));
+        assert!(after("xack:calls=1").missed_write_risk_since(&earlier).unwrap().contains("xack"));
+        assert!(at("info:calls=2").missed_write_risk_since(&earlier).unwrap().contains("reset"));
+        assert!(after("flushdb:calls=1").has_missed_write_since(&earlier));
     }
 
     #[test]
     fn trust_events_does_not_override_visible_settings() {
         let has_gap = |classes: Option<&str>, shows_calls: bool, is_trusted| {
             let statistics = if shows_calls { "cmdstat_get:calls=1" } else { "" };
-            EventCoverage::new(classes.map(Into::into), statistics).gap_reason(is_trusted).is_some()
+            EventCoverage::new(classes.map(Into::into), statistics)
+                .missed_write_risk(is_trusted)
+                .is_some()
         };
         assert!(!has_gap(Some("AE"), true, false) && !has_gap(Some("g$lshzxetK"), true, false));
         assert!(has_gap(Some("A"), true, true) && has_gap(Some("g$E"), true, true));

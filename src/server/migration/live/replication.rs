@@ -25,7 +25,7 @@ pub(super) struct ReplicationLink {
     pub(super) position: StreamPosition,
     /// Whether the primary sends a snapshot before the replication stream.
     pub(super) has_snapshot: bool,
-    /// The database in which the stream after the snapshot begins.
+    /// The Redis database that is selected at the start of the replication stream, right after the snapshot.
     pub(super) initial_database: u64,
 }
 
@@ -42,7 +42,7 @@ impl ReplicationLink {
             reply @ Reply::Error(_) => return Err(LiveError::bad_reply("REPLCONF", &reply)),
             _ => {}
         }
-        // Valkey sends hashes with expiring fields only to replicas that can read them. Redis refuses the option.
+        // Announce version 9, without which Valkey sends no hashes with expiring fields. Redis rejects this option.
         connection.try_call(&["REPLCONF", "version", "9.0.0"])?;
         let reply = match resume {
             Some(at) => {
@@ -79,9 +79,9 @@ impl ReplicationLink {
             return Err(LiveError::Permanent(format!("it cannot take a snapshot: {error}")));
         }
         let mut input = self.connection.raw_reader();
-        let mut tee = Tee { input: &mut input, copy_writer, failure: None };
+        let mut tee = Tee { input: &mut input, copy_writer, write_error: None };
         let result = read_items(&mut tee, visit);
-        tee.failure.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
+        tee.write_error.map_or_else(|| tee.copy_writer.flush(), Err).map_err(tmpdir_error)?;
         let length;
         (length, self.initial_database) = result?;
         let is_complete = if let Some(marker) = header.strip_prefix("$EOF:") {
@@ -132,7 +132,7 @@ pub(super) fn read_items(
     loop {
         match reader.next_item() {
             Ok(Some(item)) => visit(item)?,
-            Ok(None) => return Ok((reader.position(), reader.stream_database())),
+            Ok(None) => return Ok((reader.position(), reader.replication_database())),
             Err(error @ (Error::UnknownType(_) | Error::Invalid(_))) => {
                 let (cause, remedy) = describe_rdb_error(&reader, &error);
                 let remedy = remedy.map_or_else(String::new, |it| format!("; {it}"));
@@ -150,14 +150,14 @@ struct Tee<R, W> {
     input: R,
     copy_writer: W,
     /// The error from writing to `copy_writer`, kept separately so that it is not blamed on the source.
-    failure: Option<io::Error>,
+    write_error: Option<io::Error>,
 }
 
 impl<R: Read, W: Write> Read for Tee<R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
-        self.failure = self.copy_writer.write_all(&buffer[..count]).err();
-        if self.failure.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
+        self.write_error = self.copy_writer.write_all(&buffer[..count]).err();
+        if self.write_error.is_some() { Err(io::ErrorKind::Other.into()) } else { Ok(count) }
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Topology {
 pub(super) enum Role {
     Primary,
     Replica,
-    /// The server denies `INFO`.
+    /// The server's replication role is unknown, because it denies `INFO`.
     Unknown,
 }
 
@@ -60,7 +60,7 @@ impl Topology {
             Role::Unknown if is_standalone(&mut connection)? => false,
             Role::Unknown => {
                 let reply = connection.try_call(&["CLUSTER", "NODES"])?;
-                ErrorCode::from_reply(&reply) != Some(ErrorCode::NoCluster)
+                ErrorCode::from_reply(&reply) != Some(ErrorCode::ClusterDisabled)
             }
             _ => info_field(&info, "cluster_enabled") == Some("1"),
         };

@@ -21,7 +21,7 @@ fn snapshot_indexes(disk: &Disk) -> Vec<u64> {
 fn a_snapshot_is_durable_once_complete_and_renamed() {
     let mut outcomes = BTreeMap::new();
     for seed in 0..200 {
-        let mut writer = durable_writer(seed, 1);
+        let mut writer = writer_with_durable_log(seed, 1);
         write_snapshot(&mut writer, 1, 5);
         writer.now = writer.now + LONG_WAIT;
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
@@ -53,7 +53,7 @@ fn a_snapshot_is_durable_once_complete_and_renamed() {
 
 #[test]
 fn a_corrupt_snapshot_can_be_repaired() {
-    let mut writer = durable_writer(3, 1);
+    let mut writer = writer_with_durable_log(3, 1);
     let bad =
         FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), offset: 151 };
     let store_snapshot = |writer: &mut Writer, snapshot, index| {
@@ -77,7 +77,7 @@ fn a_corrupt_snapshot_can_be_repaired() {
     assert_eq!(contents(&writer), None, "a newer one took its place");
     // A later file that reuses the corrupt file's ID must be left unchanged.
     for count in 1..12 {
-        let mut writer = durable_writer(3, 1);
+        let mut writer = writer_with_durable_log(3, 1);
         store_snapshot(&mut writer, 1, 5);
         assert!(writer.disk.flip_bit(bad));
         writer.disk.lose_power();
@@ -91,13 +91,13 @@ fn a_corrupt_snapshot_can_be_repaired() {
 
 #[test]
 fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
-    let mut writer = durable_writer(1, 1);
+    let mut writer = writer_with_durable_log(1, 1);
     writer.disk.set_full(true);
     write_snapshot(&mut writer, 1, 5);
     writer.now = writer.now + LONG_WAIT;
     assert_eq!(writer.disk.poll(writer.now), Some((CORE, DiskOutput::SnapshotFailed(1))));
     assert_eq!(snapshot_indexes(&writer.disk), [0; 0]);
-    let mut writer = durable_writer(2, 1);
+    let mut writer = writer_with_durable_log(2, 1);
     write_snapshot(&mut writer, 1, 5);
     writer.disk.remove_snapshots(writer.now, CORE, GROUP);
     let mut done = Vec::new();

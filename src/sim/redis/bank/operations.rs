@@ -4,29 +4,30 @@ use fastrand::Rng;
 
 use super::BANK_CLIENTS;
 
-/// The bank's branches. Each is one slot with an account, a list and a set.
+/// The branches of the bank-transfer workload. Each is one slot that holds an account, a list and a set.
 const BANK_BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
 
 /// The total number of elements in the lists, and also in the sets.
-pub(super) const ELEMENT_COUNT: i64 = 12;
+pub(super) const TOTAL_ELEMENTS: i64 = 12;
 
 /// The index of the bank branch whose slot holds the shared counter.
 const COUNTER_BRANCH: usize = 0;
 
-/// A transfer whose amount depends on the balance, the time and a random number, so it differs in each attempt.
+/// A bank transfer script whose amount depends on the balance, the time and the RNG, so it differs per attempt.
 const TRANSFER_SCRIPT: &str =
     "local amount = math.random(9) + redis.call('time')[2] % 7 + redis.call('decr', KEYS[2]) % 3
     redis.call('decrby', KEYS[2], amount) redis.call('incrby', KEYS[3], amount + 1)
     return redis.call('incr', KEYS[1])";
 
-/// A transfer whose writes to other slots do not depend on the data in its primary slot.
+/// A fixed-amount transfer script: its writes to other slots do not depend on the slot that decides the transaction.
 const FIXED_TRANSFER_SCRIPT: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
 
 const MOVE_MEMBER_SCRIPT: &str = "local member = redis.call('spop', KEYS[2])
     if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
 
-/// A whole-keyspace script: checks the balances, and rewrites one marker key per branch in a separate database.
-const MARKERS_SCRIPT: &str = "local sum = 0
+/// A script that tests whole-keyspace commands: it checks the bank's balances, then flushes and refills database 15
+/// with one key per bank branch.
+const WHOLE_KEYSPACE_SCRIPT: &str = "local sum = 0
     for _, key in ipairs(redis.call('keys', '*money') or {}) do sum = sum + (redis.call('get', key) or 0) end
     redis.call('select', 15) local marks = redis.call('dbsize') redis.call('flushdb')
     for n = 2, #KEYS do redis.call('set', KEYS[n] .. math.random(99), 1) end redis.call('select', 0)
@@ -45,7 +46,8 @@ const AUDIT_SCRIPT: &str = "local sums, sets = {0, 0, 0}, {}
 
 const INCREMENT_SCRIPT: &str = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
 
-/// A script that moves a key into its transaction's unlocked primary slot. A non-atomic read could miss the key.
+/// A script that moves a key into the slot whose log decides the transaction, and which takes no lock. A non-atomic
+/// read could miss the key.
 const MOVE_KEY_SCRIPT: &str = "redis.call('del', KEYS[2]) redis.call('set', KEYS[1], 1) return 1";
 
 /// A whole-keyspace script that counts the keys matching a pattern.
@@ -65,7 +67,7 @@ pub(super) enum RoundKind {
 
 /// One operation of a bank client. Numbers are branch indexes unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Activity {
+pub(super) enum BankOperation {
     Initialize,
     Audit,
     ReadAccounts,
@@ -74,9 +76,9 @@ pub(super) enum Activity {
     MoveListElement(usize, usize),
     RewriteMarkerKeys,
     SingleSlotWrite,
-    IncrementCounter(Mode),
-    ReadCounter(Mode),
-    /// Moves a key from the given bank branch (slot) to the next one if the flag is set, and otherwise back.
+    IncrementCounter(CommandEncoding),
+    ReadCounter(CommandEncoding),
+    /// Moves a key between the slots of the given bank branch and the next one: forward if `true`, else back.
     MoveKey(usize, bool),
     FindMovingKey(usize),
     /// Uses `KEYS` to look for the key that moves between the given bank branch (slot) and the next one.
@@ -85,16 +87,17 @@ pub(super) enum Activity {
     SetExpiring(usize, u32),
     /// Removes the TTL of the client's key in a transaction.
     Persist(usize),
-    /// Checks that the client's key exists exactly if `Persist` found it.
+    /// Checks that the client's expiring key still exists if and only if `Persist` removed its TTL in time.
     CheckPersisted(usize, bool),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Mode {
+pub(super) enum CommandEncoding {
     /// A command that the gateway translates to a native operation.
     Native,
     RedisCall,
-    /// A script whose first key is in the given branch's slot. With the flag it omits `ONCE`, so gateways may merge it.
+    /// A script whose first key is in the slot of the given bank branch. If the flag is set, it is sent without the
+    /// exactly-once wrapper `ONCE`, so gateways may merge it with other requests.
     Script(usize, bool),
 }
 
@@ -104,7 +107,7 @@ pub(super) enum ExpectedReply {
     /// The next value of the client's counter of transactions (index 0) or single-slot writes (index 1).
     NextWriteCount(usize),
     ListElement,
-    /// Balances that sum to zero, followed by transaction counts that are at least these acknowledged ones.
+    /// Account balances that sum to zero, then each client's transaction count: at least the acknowledged count given.
     Balances(Vec<i64>),
     /// The total balance, and the numbers of list elements, set members and distinct set members.
     AuditTotals,
@@ -133,36 +136,42 @@ impl RoundKind {
     }
 
     /// Picks the next operation for the client with index `at`.
-    pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> Activity {
+    pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> BankOperation {
         let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
-        let script = |omits_once| Mode::Script(from, omits_once);
-        let mode = [Mode::Native, Mode::RedisCall, script(false), script(true)][to];
+        let script = |omits_once| CommandEncoding::Script(from, omits_once);
+        let mode =
+            [CommandEncoding::Native, CommandEncoding::RedisCall, script(false), script(true)][to];
         match (self, random.u8(..24)) {
-            (Self::Transfers, 0..2) => Activity::Audit,
-            (Self::Transfers, 2..7) => Activity::ReadAccounts,
-            (Self::Transfers, 7..11) => Activity::Transfer(TRANSFER_SCRIPT, "money", from, to),
+            (Self::Transfers, 0..2) => BankOperation::Audit,
+            (Self::Transfers, 2..7) => BankOperation::ReadAccounts,
+            (Self::Transfers, 7..11) => BankOperation::Transfer(TRANSFER_SCRIPT, "money", from, to),
             (Self::Transfers, 11..15) => {
-                Activity::Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to)
+                BankOperation::Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to)
             }
-            (Self::Transfers, 15..19) => Activity::Transfer(MOVE_MEMBER_SCRIPT, "set", from, to),
-            (Self::Transfers, 19..21) => Activity::MoveListElement(from, to),
+            (Self::Transfers, 15..19) => {
+                BankOperation::Transfer(MOVE_MEMBER_SCRIPT, "set", from, to)
+            }
+            (Self::Transfers, 19..21) => BankOperation::MoveListElement(from, to),
             // This whole-keyspace script briefly blocks all other work, so it is rare.
-            (Self::Transfers, 21) if may_use_all => Activity::RewriteMarkerKeys,
-            (Self::Transfers, _) => Activity::SingleSlotWrite,
-            (Self::SharedCounter, 0..16) => Activity::IncrementCounter(mode),
-            (Self::SharedCounter, _) => Activity::ReadCounter(mode),
-            (Self::MovingKey(place), _) if at < 2 => Activity::MoveKey(place, at == 0),
-            (Self::MovingKey(place), 0..6) if may_use_all => Activity::ScanForMovingKey(place),
-            (Self::MovingKey(place), _) => Activity::FindMovingKey(place),
-            (Self::ExpiringKeys, _) => Activity::SetExpiring(from, 1 << random.u32(1..9)),
+            (Self::Transfers, 21) if may_use_all => BankOperation::RewriteMarkerKeys,
+            (Self::Transfers, _) => BankOperation::SingleSlotWrite,
+            (Self::SharedCounter, 0..16) => BankOperation::IncrementCounter(mode),
+            (Self::SharedCounter, _) => BankOperation::ReadCounter(mode),
+            (Self::MovingKey(place), _) if at < 2 => BankOperation::MoveKey(place, at == 0),
+            (Self::MovingKey(place), 0..6) if may_use_all => BankOperation::ScanForMovingKey(place),
+            (Self::MovingKey(place), _) => BankOperation::FindMovingKey(place),
+            (Self::ExpiringKeys, _) => BankOperation::SetExpiring(from, 1 << random.u32(1..9)),
         }
     }
 }
 
-impl Activity {
+impl BankOperation {
     /// Whether the operation omits the exactly-once wrapper `ONCE`. A duplicated counter increment only leaves a gap.
-    pub(super) const fn omits_once(self) -> bool {
-        matches!(self, Self::IncrementCounter(Mode::Native | Mode::Script(_, true)))
+    pub(super) const fn skips_exactly_once(self) -> bool {
+        matches!(
+            self,
+            Self::IncrementCounter(CommandEncoding::Native | CommandEncoding::Script(_, true))
+        )
     }
 }
 
@@ -177,68 +186,74 @@ impl KeyPrefixes {
     }
 
     /// Returns the command line for an operation of the client with index `at`.
-    pub(super) fn command(&self, operation: Activity, at: usize) -> String {
-        let (count, tickets) = (self.count_key(at), self.key(COUNTER_BRANCH, "tickets"));
+    pub(super) fn command(&self, operation: BankOperation, at: usize) -> String {
+        let (count, tickets) = (self.txn_counter_key(at), self.key(COUNTER_BRANCH, "tickets"));
         let expiring_key = |place| self.key(place, &format!("loan{at}"));
         let everywhere = |kind| (0..BANK_BRANCHES.len()).map(move |place| self.key(place, kind));
         match operation {
-            Activity::Initialize => {
+            BankOperation::Initialize => {
                 let moving_keys =
                     (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
                 let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(moving_keys);
-                format!("{} {ELEMENT_COUNT}", script_command("EVAL", INIT_SCRIPT, keys))
+                format!("{} {TOTAL_ELEMENTS}", script_command("EVAL", INIT_SCRIPT, keys))
             }
-            Activity::Audit => {
+            BankOperation::Audit => {
                 let keys_of = |place| ["money", "list", "set"].map(|kind| self.key(place, kind));
                 script_command("EVAL_RO", AUDIT_SCRIPT, (0..BANK_BRANCHES.len()).flat_map(keys_of))
             }
-            Activity::ReadAccounts => {
+            BankOperation::ReadAccounts => {
                 let keys =
-                    everywhere("money").chain((0..BANK_CLIENTS).map(|at| self.count_key(at)));
+                    everywhere("money").chain((0..BANK_CLIENTS).map(|at| self.txn_counter_key(at)));
                 format!("MGET {}", keys.collect::<Vec<_>>().join(" "))
             }
-            Activity::Transfer(source, kind, from, to) => {
+            BankOperation::Transfer(source, kind, from, to) => {
                 script_command("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
             }
-            Activity::MoveListElement(from, to) => {
+            BankOperation::MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            Activity::RewriteMarkerKeys => {
+            BankOperation::RewriteMarkerKeys => {
                 let keys = [count].into_iter().chain(everywhere("mark"));
-                script_command("EVAL", MARKERS_SCRIPT, keys)
+                script_command("EVAL", WHOLE_KEYSPACE_SCRIPT, keys)
             }
-            Activity::SingleSlotWrite => format!("INCR {}", self.key(at, &format!("beside{at}"))),
-            Activity::IncrementCounter(Mode::Native | Mode::RedisCall) => format!("INCR {tickets}"),
-            Activity::IncrementCounter(Mode::Script(place, _)) => {
+            BankOperation::SingleSlotWrite => {
+                format!("INCR {}", self.key(at, &format!("beside{at}")))
+            }
+            BankOperation::IncrementCounter(
+                CommandEncoding::Native | CommandEncoding::RedisCall,
+            ) => format!("INCR {tickets}"),
+            BankOperation::IncrementCounter(CommandEncoding::Script(place, _)) => {
                 script_command("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
-            Activity::ReadCounter(Mode::Native) => format!("GET {tickets}"),
-            Activity::ReadCounter(Mode::RedisCall) => {
+            BankOperation::ReadCounter(CommandEncoding::Native) => format!("GET {tickets}"),
+            BankOperation::ReadCounter(CommandEncoding::RedisCall) => {
                 script_command("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
-            Activity::ReadCounter(Mode::Script(place, _)) => {
+            BankOperation::ReadCounter(CommandEncoding::Script(place, _)) => {
                 let keys = [self.key(place, "stubs"), tickets];
                 script_command("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }
-            Activity::MoveKey(place, onwards) => {
+            BankOperation::MoveKey(place, onwards) => {
                 let keys = [onwards, !onwards].map(|it| self.moving_key(place, it));
                 script_command("EVAL", MOVE_KEY_SCRIPT, keys)
             }
-            Activity::FindMovingKey(place) => {
+            BankOperation::FindMovingKey(place) => {
                 format!("EXISTS {} {}", self.moving_key(place, false), self.moving_key(place, true))
             }
-            Activity::ScanForMovingKey(place) => {
+            BankOperation::ScanForMovingKey(place) => {
                 format!("{} *baton{place}", script_command("EVAL", COUNT_KEYS_SCRIPT, [count]))
             }
-            Activity::SetExpiring(place, ms) => format!("SET {} 1 PX {ms}", expiring_key(place)),
-            Activity::Persist(place) => {
+            BankOperation::SetExpiring(place, ms) => {
+                format!("SET {} 1 PX {ms}", expiring_key(place))
+            }
+            BankOperation::Persist(place) => {
                 script_command("EVAL", PERSIST_SCRIPT, [count, expiring_key(place)])
             }
-            Activity::CheckPersisted(place, _) => format!("EXISTS {}", expiring_key(place)),
+            BankOperation::CheckPersisted(place, _) => format!("EXISTS {}", expiring_key(place)),
         }
     }
 
-    /// Returns the key with suffix `kind` in the bank branch (slot) with index `place`, which wraps around.
+    /// Returns the key with suffix `kind` in the slot of bank branch `place`, modulo the number of branches.
     fn key(&self, place: usize, kind: &str) -> String {
         format!("{}{kind}", self.0[place % BANK_BRANCHES.len()])
     }
@@ -248,7 +263,7 @@ impl KeyPrefixes {
     }
 
     /// Returns the key of a client's transaction count. The last client's key is in a slot of its own.
-    fn count_key(&self, at: usize) -> String {
+    fn txn_counter_key(&self, at: usize) -> String {
         format!("{}count{at}", self.0.get(at).map_or("", String::as_str))
     }
 }

@@ -9,10 +9,10 @@ use sunstar_base::collections::ColdSort;
 /// Elements that one command adds while the collection is filled.
 const FILL_BATCH_ELEMENTS: usize = 360;
 
-/// The sizes at which filling stops: within the small encoding, and beyond it.
-const TARGET_SIZES: [usize; 3] = [0, 1, 1_000];
+/// The element counts to which collections are filled, covering both the compact and the large encoding.
+const TARGET_ELEMENT_COUNTS: [usize; 3] = [0, 1, 1_000];
 
-/// The reply bytes budgeted per element of the target size. One reply must hold them all, plus later additions.
+/// The reply bytes allowed per element when sizing a collection, so that it fits in one reply even after growing.
 const REPLY_BYTES_PER_ELEMENT: usize = 64;
 
 /// One collection. Elements, fields, values and scores are numbers.
@@ -22,13 +22,13 @@ pub(super) struct CollectionModel {
     key: &'static str,
     target_size: usize,
     list: VecDeque<u64>,
-    /// The value of each field, the score of each member, or zero in a set.
+    /// Maps hash fields to values, sorted set members to scores, or set members to zero.
     map: BTreeMap<u64, u64>,
 }
 
 impl CollectionModel {
     pub(super) fn new(key: &'static str, reply_max: usize, random: &mut Rng) -> Self {
-        let target_size = TARGET_SIZES[random.usize(..TARGET_SIZES.len())]
+        let target_size = TARGET_ELEMENT_COUNTS[random.usize(..TARGET_ELEMENT_COUNTS.len())]
             .min(reply_max / REPLY_BYTES_PER_ELEMENT);
         Self { key, target_size, list: VecDeque::new(), map: BTreeMap::new() }
     }

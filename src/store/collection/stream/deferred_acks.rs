@@ -8,7 +8,7 @@ use sunstar_rdb::StreamId;
 
 use super::group::ConsumerId;
 
-/// The maximum number of acknowledged IDs whose rows await removal.
+/// The most acknowledged entry IDs that are buffered before they are removed from the pending tables in one batch.
 pub(super) const DEFERRED_ACKS_MAX: usize = 32;
 
 /// An encoded entry ID, followed by the ID of the consumer that owned the entry.
@@ -17,7 +17,7 @@ type EncodedAck = [u8; 24];
 /// A consumer group's recent acknowledgements, whose pending rows are not yet removed.
 #[derive(Clone, Copy, Default)]
 pub(super) struct DeferredAcks<'a> {
-    /// The wrapping count of rows ever removed from the pending-by-ID table.
+    /// The total number of rows ever removed from the consumer group's table of pending entries. Wraps on overflow.
     pub(super) removed_rows: u64,
     /// The acknowledged entries, sorted by ID.
     acks: &'a [EncodedAck],

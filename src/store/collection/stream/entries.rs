@@ -10,14 +10,14 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::field_names::{FieldNamesRef, NameResolver, PAGE_BYTES};
+use super::field_names::{FieldNameResolver, FieldNamesRef, NAME_PAGE_BYTES};
 use super::fields::{EntryFields, push_names, push_values};
 use super::group;
 use super::keys::{PACKABLE_ID_MS_END, PackedKey, entry_id_of, is_packed};
-use super::records::{self, NAME_PAGES};
+use super::records::{self, FIELD_NAME_PAGES};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, Storage, charge_visit};
+use crate::collection::value::{Collection, Storage, charge_element_read};
 use crate::tree::{Item, SearchHint, Tree};
 
 const ID_BYTES: usize = 16;
@@ -37,7 +37,7 @@ pub struct StreamHeader {
     /// The highest ID that `XDEL` has removed.
     pub max_deleted_id: StreamId,
     /// How many entries were deleted or trimmed. Before cluster version 5 none is counted.
-    pub removed: u64,
+    pub removed_count: u64,
 }
 
 /// An entry of a stream.
@@ -53,7 +53,7 @@ pub struct StreamEntry<'a> {
 pub struct EntryFinder<'a> {
     stream: &'a Collection<'a>,
     search_hint: SearchHint<'a>,
-    name_resolver: NameResolver<'a>,
+    name_resolver: FieldNameResolver<'a>,
 }
 
 impl<'a> EntryFinder<'a> {
@@ -88,17 +88,20 @@ impl Collection<'_> {
         value.or_else(|| self.get(&name)).map_or_else(StreamHeader::default, |bytes| StreamHeader {
             last_id: StreamId::from_bytes(bytes),
             max_deleted_id: StreamId::from_bytes(&bytes[ID_BYTES..]),
-            removed: bytes[SHORT_HEADER_BYTES..].try_into().map_or(0, u64::from_le_bytes),
+            removed_count: bytes[SHORT_HEADER_BYTES..].try_into().map_or(0, u64::from_le_bytes),
         })
     }
 
     /// Adds or replaces a stream's header.
-    pub fn set_header(&mut self, StreamHeader { last_id, max_deleted_id, removed }: StreamHeader) {
+    pub fn set_header(
+        &mut self,
+        StreamHeader { last_id, max_deleted_id, removed_count }: StreamHeader,
+    ) {
         let mut bytes = [0; LONG_HEADER_BYTES];
         bytes[..SHORT_HEADER_BYTES]
             .copy_from_slice([last_id.to_bytes(), max_deleted_id.to_bytes()].as_flattened());
-        bytes[SHORT_HEADER_BYTES..].copy_from_slice(&removed.to_le_bytes());
-        let length = if removed == 0 { SHORT_HEADER_BYTES } else { LONG_HEADER_BYTES };
+        bytes[SHORT_HEADER_BYTES..].copy_from_slice(&removed_count.to_le_bytes());
+        let length = if removed_count == 0 { SHORT_HEADER_BYTES } else { LONG_HEADER_BYTES };
         self.put(&StreamId::ZERO.to_bytes(), &bytes[..length]);
     }
 
@@ -109,7 +112,7 @@ impl Collection<'_> {
 
     /// Returns a cursor that looks up several nearby entries efficiently.
     pub fn entry_finder(&self) -> EntryFinder<'_> {
-        let name_resolver = NameResolver::new(self);
+        let name_resolver = FieldNameResolver::new(self);
         EntryFinder { stream: self, search_hint: SearchHint::default(), name_resolver }
     }
 
@@ -121,7 +124,10 @@ impl Collection<'_> {
     /// Returns the entry at `rank`, which must be the rank of an entry.
     pub fn entry_at(&self, rank: usize) -> StreamEntry<'_> {
         self.charge_lookup_cost(&[]);
-        decode_entry(&mut NameResolver::new(self), self.tree().expect("it has entries").at(rank))
+        decode_entry(
+            &mut FieldNameResolver::new(self),
+            self.tree().expect("it has entries").at(rank),
+        )
     }
 
     /// Returns the stream entries in a range of positions, in descending order if `reverse` is set.
@@ -130,7 +136,7 @@ impl Collection<'_> {
         ranks: Range<usize>,
         reverse: bool,
     ) -> impl Iterator<Item = StreamEntry<'_>> {
-        let mut names = NameResolver::new(self);
+        let mut names = FieldNameResolver::new(self);
         self.items_in(ranks, reverse).map(move |item| decode_entry(&mut names, item))
     }
 
@@ -139,12 +145,12 @@ impl Collection<'_> {
         self.items_in(ranks, reverse).map(entry_id_of)
     }
 
-    /// Returns the size of a stream's elements with all entries unpacked, as for RDB. The work is not metered.
+    /// Returns the size of a stream's elements with all entries unpacked, as for RDB. Charges no CPU cost.
     pub fn unpacked_size(&self) -> usize {
         let Some(items) = self.tree().filter(|_| self.kind == Kind::Stream) else {
             return self.size();
         };
-        let mut names = NameResolver::new(self);
+        let mut names = FieldNameResolver::new(self);
         let packed = items.items(0..items.len()).inspect(|_| meter::tick(4));
         packed.filter(|it| is_packed(it.name)).fold(self.size(), |sum, item| {
             let strings = names.fields(item.value).pairs().flatten().inspect(|_| meter::tick(1));
@@ -171,7 +177,7 @@ impl Collection<'_> {
         push_values(&mut value, strings);
         let (order, name) = short.key();
         self.is_changed = true;
-        self.make_large().put(Item { order, name, value: &value });
+        self.convert_to_large().put(Item { order, name, value: &value });
         if has_closed_page {
             self.prune_name_pages(|stream| stream.end_of_entries() - 1);
         }
@@ -180,7 +186,7 @@ impl Collection<'_> {
     /// Removes the entry with this ID, and returns whether it existed. The caller must update the stream's header.
     pub fn remove_entry(&mut self, id: StreamId) -> bool {
         let existed = match PackedKey::from_id(id).filter(|it| self.item(it).is_some()) {
-            Some(short) => self.make_large().remove(short.key()),
+            Some(short) => self.convert_to_large().remove(short.key()),
             None => id != StreamId::ZERO && self.remove(&id.to_bytes()),
         };
         if existed {
@@ -197,7 +203,7 @@ impl Collection<'_> {
             // Remove in bulk, because `remove_range` may copy all remaining elements, including the pending entries.
             count @ BULK_REMOVE_MIN.. if rules.cuts_stream_nodes() && count < self.len() => {
                 self.is_changed = true;
-                self.make_large().bulk_remove(ranks.clone());
+                self.convert_to_large().bulk_remove(ranks.clone());
             }
             _ => self.remove_range(ranks.clone()),
         }
@@ -252,7 +258,7 @@ impl Collection<'_> {
         &'s self,
         items: &[Item<'s>],
     ) -> impl Iterator<Item = StreamEntry<'s>> {
-        let mut names = NameResolver::new(self);
+        let mut names = FieldNameResolver::new(self);
         items.iter().filter(|it| is_entry(it.name)).map(move |&item| decode_entry(&mut names, item))
     }
 
@@ -271,7 +277,7 @@ impl Collection<'_> {
         let mut items = self.tree().map(|it| it.items(ranks));
         let next =
             move || if reverse { items.as_mut()?.next_back() } else { items.as_mut()?.next() };
-        std::iter::from_fn(next).inspect(|&item| _ = charge_visit(item.into()))
+        std::iter::from_fn(next).inspect(|&item| _ = charge_element_read(item.into()))
     }
 
     fn last_entry_is_packed(&self) -> bool {
@@ -279,7 +285,8 @@ impl Collection<'_> {
         last.is_some_and(|(items, rank)| is_packed(items.at(rank).name))
     }
 
-    /// Removes the field-name pages left unused between the element at `rank_in` and its predecessor.
+    /// Removes the records of shared field names that only deleted entries used. The deleted entries were directly
+    /// before the position that `rank_in` returns.
     fn prune_name_pages(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
         let newest = self.newest_name_page();
         let Some(items) = self.tree().filter(|_| newest > 0) else { return };
@@ -297,7 +304,7 @@ impl Collection<'_> {
 }
 
 #[inline]
-fn decode_entry<'a>(names: &mut NameResolver<'a>, item: Item<'a>) -> StreamEntry<'a> {
+fn decode_entry<'a>(names: &mut FieldNameResolver<'a>, item: Item<'a>) -> StreamEntry<'a> {
     let Item { name, value, .. } = item;
     let fields =
         if is_packed(name) { names.fields(value) } else { EntryFields::from_unpacked(value) };
@@ -316,7 +323,7 @@ pub(crate) fn is_valid_item(item: Item<'_>) -> bool {
         id if is_packed(name) => {
             PackedKey::from_id(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
         }
-        _ if name.starts_with(NAME_PAGES.prefix()) && value.len() > PAGE_BYTES => false,
+        _ if name.starts_with(FIELD_NAME_PAGES.prefix()) && value.len() > NAME_PAGE_BYTES => false,
         _ if name.len() != ID_BYTES => records::is_record_name(name) && value.len() <= VALUE_MAX,
         StreamId::ZERO => matches!(value.len(), SHORT_HEADER_BYTES | LONG_HEADER_BYTES),
         _ => arguments_of(value).is_some_and(|strings| strings.len() % 2 == 0),

@@ -35,14 +35,14 @@ impl<'a> EntryFields<'a> {
 
     /// Creates the fields of a packed entry. `names` starts with the field count.
     pub(super) fn from_packed(mut names: &'a [u8], values: &'a [u8]) -> Self {
-        let count = take_count(&mut names);
+        let count = take_field_count(&mut names);
         Self { bytes: values, names: Some((count, names)) }
     }
 
     /// Creates the fields of a packed entry that stores its names inline, before its values.
     pub(super) fn with_inline_names(bytes: &'a [u8]) -> Self {
         let mut values = bytes;
-        (0..take_count(&mut values)).for_each(|_| _ = take_string(&mut values));
+        (0..take_field_count(&mut values)).for_each(|_| _ = take_string(&mut values));
         Self::from_packed(bytes, values)
     }
 
@@ -112,7 +112,7 @@ pub(super) fn take_string<'a>(bytes: &mut &'a [u8]) -> &'a [u8] {
 }
 
 /// Reads the field count, capped at the remaining length because each name takes at least one byte.
-fn take_count(names: &mut &[u8]) -> usize {
+fn take_field_count(names: &mut &[u8]) -> usize {
     usize::try_from(take_varint(names)).unwrap_or(usize::MAX).min(names.len()).max(1)
 }
 

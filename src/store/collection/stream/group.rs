@@ -6,13 +6,15 @@
 use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
 
-use super::records::{GROUP_DIRECTORY, RecordSection, TYPE_OFFSET, Tag, group_of, varints};
+use super::records::{
+    GROUP_DIRECTORY, RecordSection, TYPE_OFFSET, Tag, decode_varints, group_number_of,
+};
 use crate::collection::element::Element;
 use crate::collection::value::Collection;
 
 /// A copy of a consumer group's record. After changing it or passing it as `&mut`, call [`Collection::put_group`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct StreamGroup {
     /// The ID of the last entry delivered to the group.
     pub last_id: StreamId,
     /// The number of entries ever added up to `last_id`, if known.
@@ -23,17 +25,18 @@ pub struct Group {
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
     pub(super) delivery_serial: u64,
     pub(super) table_layout: TableLayout,
-    /// The wrapping count of rows ever added to the pending-by-ID table. Kept only in the `TimeSearchable` layout.
+    /// The wrapping count of rows ever added to the pending-by-ID table. Only for the `TimeSearchable` layout.
     pub(super) inserted_rows: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TableLayout {
     /// Pending entries are indexed by ID and by consumer. Cluster version 5 creates this layout.
-    Plain = 0,
+    NoTimeIndex = 0,
     /// Pending entries are indexed by ID, by consumer and by delivery time. The time index is built on first use.
     SortedByTime = 1,
-    /// Like `Plain`, but tracks each block's oldest delivery and defers acknowledgements. From cluster version 6.
+    /// Pending entries are indexed by ID and by consumer, with each block's oldest delivery for searches by time.
+    /// Acknowledged entries are removed in batches. From cluster version 6.
     TimeSearchable = 2,
 }
 
@@ -63,13 +66,13 @@ impl ConsumerId {
 
 impl Collection<'_> {
     /// Returns the stream's consumer group called `name`.
-    pub fn group(&self, name: &[u8]) -> Option<Group> {
-        GROUP_DIRECTORY.get(self, name).map(Group::decode)
+    pub fn group(&self, name: &[u8]) -> Option<StreamGroup> {
+        GROUP_DIRECTORY.get(self, name).map(StreamGroup::decode)
     }
 
     /// Returns the stream's consumer groups, sorted by name.
-    pub fn groups(&self) -> impl Iterator<Item = (&[u8], Group)> {
-        GROUP_DIRECTORY.records_from(self, &[]).map(|it| (it.name, Group::decode(it.value)))
+    pub fn groups(&self) -> impl Iterator<Item = (&[u8], StreamGroup)> {
+        GROUP_DIRECTORY.records_from(self, &[]).map(|it| (it.name, StreamGroup::decode(it.value)))
     }
 
     /// Returns the number of consumer groups.
@@ -83,25 +86,27 @@ impl Collection<'_> {
         name: &[u8],
         (last_id, entries_read): (StreamId, Option<u64>),
         rules: Rules,
-    ) -> Group {
-        let number = group_of(self.at(self.len() - 1)).saturating_add(1);
+    ) -> StreamGroup {
+        let number = group_number_of(self.at(self.len() - 1)).saturating_add(1);
         let is_searchable = rules.searches_pending_entries();
         let table_layout =
-            if is_searchable { TableLayout::TimeSearchable } else { TableLayout::Plain };
-        let group = Group { last_id, entries_read, number, table_layout, ..Group::decode(&[]) };
+            if is_searchable { TableLayout::TimeSearchable } else { TableLayout::NoTimeIndex };
+        let group =
+            StreamGroup { last_id, entries_read, number, table_layout, ..StreamGroup::decode(&[]) };
         if group.is_time_searchable() && last_id == StreamId::ZERO {
             self.mark_untrimmable(&[], StreamId::MAX);
         }
-        // This permanent record ensures that the stream's last element has the highest group number in use.
+        // Each consumer group keeps this record, so the stream's last element reveals the highest group number in use.
         group.section(Tag::PendingCounts).put_numbers(self, &ConsumerId::UNOWNED.key(), &[0]);
         self.put_group(name, &group);
         group
     }
 
     /// Writes a modified consumer group's record back to the stream.
-    pub fn put_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, last_consumer_id, delivery_serial, inserted_rows, .. } = *group;
-        let ([ms, sequence], read) = (group.last_id.parts(), encode_optional(group.entries_read));
+    pub fn put_group(&mut self, name: &[u8], group: &StreamGroup) {
+        let StreamGroup { number, last_consumer_id, delivery_serial, inserted_rows, .. } = *group;
+        let ([ms, sequence], read) =
+            (group.last_id.parts(), encode_optional_u64(group.entries_read));
         let layout = group.table_layout as u64;
         let numbers =
             [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows];
@@ -110,16 +115,16 @@ impl Collection<'_> {
     }
 
     /// Removes a group with its consumers and pending entries.
-    pub fn remove_group(&mut self, name: &[u8], group: &Group) {
-        let [first, last] =
-            [Tag::NameDirectory, Tag::MaxSummary].map(|it| group.section(it).rank_range(self));
+    pub fn remove_group(&mut self, name: &[u8], group: &StreamGroup) {
+        let [first, last] = [Tag::NameDirectory, Tag::LastSummaryLevel]
+            .map(|it| group.section(it).rank_range(self));
         self.remove_range(first.start..last.end);
         GROUP_DIRECTORY.remove(self, name);
         self.lower_trim_frontier(StreamId::ZERO);
     }
 }
 
-impl Group {
+impl StreamGroup {
     /// The maximum length of a consumer group's or consumer's name, in bytes.
     pub const NAME_MAX: usize = sunstar_rdb::ConsumerGroup::NAME_MAX;
 
@@ -143,7 +148,7 @@ impl Group {
     }
 
     /// Returns a consumer's name, which is empty for [`ConsumerId::UNOWNED`].
-    pub fn name_of<'a>(&self, stream: &'a Collection<'_>, id: ConsumerId) -> &'a [u8] {
+    pub fn consumer_name<'a>(&self, stream: &'a Collection<'_>, id: ConsumerId) -> &'a [u8] {
         self.section(Tag::ConsumerNames).get(stream, &id.key()).unwrap_or_default()
     }
 
@@ -163,7 +168,7 @@ impl Group {
 
     /// Writes a modified consumer's record back to the stream.
     pub fn put_consumer(&self, stream: &mut Collection<'_>, name: &[u8], consumer: &Consumer) {
-        let numbers = [consumer.id.0, consumer.seen_ms, encode_optional(consumer.active_ms)];
+        let numbers = [consumer.id.0, consumer.seen_ms, encode_optional_u64(consumer.active_ms)];
         self.section(Tag::NameDirectory).put_numbers(stream, name, &numbers);
     }
 
@@ -195,10 +200,10 @@ impl Group {
             delivery_serial,
             table_layout,
             inserted_rows,
-        ] = varints(value);
+        ] = decode_varints(value);
         let (last_id, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
         let table_layout = match table_layout {
-            0 => TableLayout::Plain,
+            0 => TableLayout::NoTimeIndex,
             1 => TableLayout::SortedByTime,
             _ => TableLayout::TimeSearchable,
         };
@@ -216,18 +221,18 @@ impl Group {
 
 impl Consumer {
     fn decode(value: &[u8]) -> Self {
-        let [id, seen_ms, active] = varints(value);
+        let [id, seen_ms, active] = decode_varints(value);
         Self { id: ConsumerId(id), seen_ms, active_ms: active.checked_sub(1) }
     }
 }
 
-fn encode_optional(number: Option<u64>) -> u64 {
+fn encode_optional_u64(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.wrapping_add(1))
 }
 
 pub(super) fn needs_version_6(record: Element<'_>) -> bool {
-    match (group_of(record), record.name[TYPE_OFFSET]) {
-        (0, 0) => Group::decode(record.value).is_time_searchable(),
-        (group, topic) => group == 0 || topic > Tag::ByTime as u8,
+    match (group_number_of(record), record.name[TYPE_OFFSET]) {
+        (0, 0) => StreamGroup::decode(record.value).is_time_searchable(),
+        (group, topic) => group == 0 || topic > Tag::PendingByTime as u8,
     }
 }

@@ -9,11 +9,12 @@ use sunstar_rdb::StreamId;
 
 use crate::tree::{Item, Key};
 
-/// The base of a packed stream entry's first name byte. The number of sequence bytes that follow is added to it.
-const SHORT_NAME_TAG: u8 = 0xF0;
+/// The first name byte of a packed stream entry is this tag plus the byte length of its ID's sequence number.
+const PACKED_NAME_TAG: u8 = 0xF0;
 
-/// The lowest ID millisecond at which stream entries are never packed, as their full IDs sort after packed names.
-pub(super) const PACKABLE_ID_MS_END: u64 = (SHORT_NAME_TAG as u64) << 56;
+/// Stream entries whose ID has at least this millisecond part are never stored in packed form, because their full IDs
+/// sort after the short names of packed entries.
+pub(super) const PACKABLE_ID_MS_END: u64 = (PACKED_NAME_TAG as u64) << 56;
 
 pub(super) struct PackedKey {
     ms: u64,
@@ -29,7 +30,7 @@ impl PackedKey {
         let mut bytes = [0; 9];
         bytes[1..].copy_from_slice(&sequence.to_be_bytes());
         let zeros = u8::try_from(sequence.leading_zeros() / 8).expect("at most eight");
-        bytes[usize::from(zeros)] = SHORT_NAME_TAG + 8 - zeros;
+        bytes[usize::from(zeros)] = PACKED_NAME_TAG + 8 - zeros;
         let is_packable = ms < PACKABLE_ID_MS_END && id != StreamId::ZERO;
         is_packable.then_some(Self { ms, bytes, name_offset: zeros.into() })
     }
@@ -43,7 +44,7 @@ impl PackedKey {
 /// Returns whether a stream element's `name` has the short format that packed entries use.
 #[inline]
 pub(crate) const fn is_packed(name: &[u8]) -> bool {
-    matches!(name, [first, ..] if *first >= SHORT_NAME_TAG && name.len() <= 9)
+    matches!(name, [first, ..] if *first >= PACKED_NAME_TAG && name.len() <= 9)
 }
 
 /// Decodes a stream entry's ID from its tree key.

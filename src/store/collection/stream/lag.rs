@@ -6,7 +6,7 @@
 use sunstar_rdb::StreamId;
 
 use super::entries::StreamHeader;
-use super::group::Group;
+use super::group::StreamGroup;
 use crate::collection::value::Collection;
 
 /// A snapshot of the stream counters from which a consumer group's lag is computed.
@@ -33,11 +33,11 @@ impl Collection<'_> {
 impl LagCounters {
     /// How many entries were ever added.
     pub const fn entries_added(&self) -> u64 {
-        self.header.removed.saturating_add(self.length)
+        self.header.removed_count.saturating_add(self.length)
     }
 
     /// Advances a consumer group past its next entry, `id`, and updates its read counter.
-    pub fn advance_group(&self, group: &mut Group, id: StreamId) {
+    pub fn advance_group(&self, group: &mut StreamGroup, id: StreamId) {
         let counted = self.reliable_entries_read(group).filter(|_| group.last_id >= self.first_id);
         group.entries_read =
             counted.map(|it| it.saturating_add(1)).or_else(|| self.entries_added_up_to(id));
@@ -45,7 +45,7 @@ impl LagCounters {
     }
 
     /// Returns the number of entries not yet delivered to `group`. Negative if its read counter was set too high.
-    pub fn lag(&self, group: &Group) -> Option<i64> {
+    pub fn lag(&self, group: &StreamGroup) -> Option<i64> {
         if self.length == 0 || group.last_id.max(self.header.max_deleted_id) < self.first_id {
             return Some(self.length.cast_signed());
         }
@@ -55,18 +55,18 @@ impl LagCounters {
     }
 
     /// Returns the group's read counter, unless an entry that the group may not have read was deleted.
-    fn reliable_entries_read(&self, group: &Group) -> Option<u64> {
+    fn reliable_entries_read(&self, group: &StreamGroup) -> Option<u64> {
         group.entries_read.filter(|_| self.header.max_deleted_id < group.last_id.max(StreamId(1)))
     }
 
     /// Returns the number of entries ever added up to `id`, which is known only at the ends of a non-empty stream.
     fn entries_added_up_to(&self, id: StreamId) -> Option<u64> {
-        let StreamHeader { last_id, max_deleted_id, removed } = self.header;
+        let StreamHeader { last_id, max_deleted_id, removed_count } = self.header;
         match id {
             _ if id != StreamId::ZERO && id < max_deleted_id => None,
             _ if id == last_id => Some(self.entries_added()),
             _ if id > self.first_id || max_deleted_id >= self.first_id => None,
-            _ => Some(removed.saturating_add((id == self.first_id).into())),
+            _ => Some(removed_count.saturating_add((id == self.first_id).into())),
         }
     }
 }

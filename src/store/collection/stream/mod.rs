@@ -25,7 +25,7 @@ mod trim_frontier;
 pub use self::entries::{EntryFinder, StreamEntry, StreamHeader};
 pub(super) use self::entries::{is_entry, is_valid_item, needs_consumer_groups, needs_version_6};
 pub use self::fields::EntryFields;
-pub use self::group::{Consumer, ConsumerId, Group};
+pub use self::group::{Consumer, ConsumerId, StreamGroup};
 pub(super) use self::keys::is_packed;
 pub use self::lag::LagCounters;
 pub use self::pending::{Delivery, PendingUpdate};

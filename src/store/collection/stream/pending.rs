@@ -7,19 +7,20 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::deferred_acks::{DEFERRED_ACKS_MAX, DeferredAcks};
-use super::group::{ConsumerId, Group, TableLayout};
-use super::records::{Tag, varints};
-use super::rows::{AgeSummary, DeliveryAge, RowTable};
+use super::group::{ConsumerId, StreamGroup, TableLayout};
+use super::records::{Tag, decode_varints};
+use super::rows::{DeliveryAge, OldestRowIndex, RowTable};
 use super::summaries::SummaryTable;
 use crate::collection::value::Collection;
 
-/// The number of index changes that are sorted and applied together.
+/// How many changes to an index of pending stream entries are sorted and applied together.
 const INDEX_BATCH_SIZE: usize = 4_096;
 
 /// The most IDs in one `XACK` for which row removal is deferred. Larger batches are efficient enough to remove at once.
 const DEFERRED_IDS_PER_ACK_MAX: usize = DEFERRED_ACKS_MAX / 4;
 
-/// The largest pending table, in blocks, that is converted from the version 5 layout. This keeps conversion short.
+/// A consumer group is upgraded from the layout of cluster version 5 only if its pending entries take at most this many
+/// blocks, which keeps the upgrade short.
 const LAYOUT_UPGRADE_BLOCKS_MAX: usize = 128;
 
 /// The last delivery of a pending entry.
@@ -54,7 +55,7 @@ type RowChanges<const N: usize> = Vec<([u64; N], bool)>;
 type UpdateFn<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> PendingUpdate;
 
 /// Queries on pending entries.
-impl Group {
+impl StreamGroup {
     /// Returns the last delivery of a stream entry, if the entry is pending in this consumer group.
     pub fn delivery(&self, stream: &Collection<'_>, id: StreamId) -> Option<Delivery> {
         self.pending_from_id(stream, id).next().filter(|it| it.0 == id).map(|it| it.1)
@@ -91,8 +92,10 @@ impl Group {
             (Some(owner), Some(time_ms)) => {
                 let start = [owner.0, ms, sequence];
                 let rows = self.timed_consumer_table().rows_idle_since(stream, start, time_ms);
-                let owned = rows.take_while(move |row| row[0] == owner.0);
-                Box::new(owned.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
+                let own_rows = rows.take_while(move |row| row[0] == owner.0);
+                Box::new(
+                    own_rows.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery),
+                )
             }
         }
     }
@@ -120,7 +123,7 @@ impl Group {
     }
 
     /// Returns the ID and pending entry count of each consumer that has pending entries, in ID order.
-    pub fn owners<'a>(
+    pub fn pending_per_consumer<'a>(
         self,
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (ConsumerId, u64)> + use<'a> {
@@ -134,7 +137,7 @@ impl Group {
 
     /// Returns whether [`Self::pending_by_age`] can be called without first calling [`Self::sort_by_time`].
     pub const fn is_sorted_by_time(&self) -> bool {
-        !matches!(self.table_layout, TableLayout::Plain)
+        !matches!(self.table_layout, TableLayout::NoTimeIndex)
     }
 
     /// Returns the pending IDs and their delivery times, oldest first. May omit entries that were trimmed.
@@ -144,7 +147,7 @@ impl Group {
     ) -> Box<dyn Iterator<Item = (StreamId, u64)> + 'a> {
         assert!(self.is_sorted_by_time(), "the caller has had it sorted");
         if !self.is_time_searchable() {
-            let rows = self.time_table().rows_from(stream, [0; 4]);
+            let rows = self.pending_by_time_table().rows_from(stream, [0; 4]);
             return Box::new(rows.map(|[time_ms, _, ms, seq]| (StreamId::new(ms, seq), time_ms)));
         }
         let Some(first) = stream.ids_in(stream.entry_ranks(), false).next() else {
@@ -158,7 +161,7 @@ impl Group {
 
     /// How many entries are pending with one consumer.
     pub fn owned_count(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
-        self.owned_rows(stream, owner)
+        self.consumer_row_count(stream, owner)
             .saturating_sub(self.deferred_acks(stream).count_owned_by(owner))
     }
 
@@ -192,7 +195,7 @@ impl Group {
             .filter(move |it| !acknowledged.contains(it.0))
     }
 
-    /// Returns the (owner, ID) rows from `key` on, from the by-consumer table of the group's layout.
+    /// Returns the (consumer, entry ID) of pending entries from `key` on, using the group's per-consumer index.
     fn consumer_rows_from<'a>(
         &self,
         stream: &'a Collection<'a>,
@@ -204,7 +207,7 @@ impl Group {
         Box::new(self.timed_consumer_table().rows_from(stream, key).map(|it| [it[0], it[1], it[2]]))
     }
 
-    fn owned_rows(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
+    fn consumer_row_count(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
         self.section(Tag::PendingCounts).get(stream, &owner.key()).map_or(0, decode_count)
     }
 
@@ -212,30 +215,33 @@ impl Group {
         if !self.is_time_searchable() {
             return DeferredAcks::default();
         }
-        DeferredAcks::decode(self.section(Tag::Acknowledged).get(stream, &[]).unwrap_or_default())
+        DeferredAcks::decode(self.section(Tag::DeferredAcks).get(stream, &[]).unwrap_or_default())
     }
 
     fn id_table(&self) -> RowTable<2, 6> {
-        let ages = AgeSummary { section: self.section(Tag::ByIdSummary), row_age: delivery_age };
+        let ages = OldestRowIndex {
+            section: self.section(Tag::OldestPendingIndex),
+            row_age: delivery_age,
+        };
         let age_summary = self.is_time_searchable().then_some(ages);
-        RowTable { section: self.section(Tag::ById), age_summary }
+        RowTable { section: self.section(Tag::PendingById), age_summary }
     }
 
     const fn consumer_table(&self) -> RowTable<3, 3> {
-        RowTable::without_summary(self.section(Tag::ByConsumer))
+        RowTable::without_summary(self.section(Tag::PendingByConsumer))
     }
 
     fn timed_consumer_table(&self) -> RowTable<3, 5> {
         SummaryTable::with_age_columns(self.section(Tag::ByConsumerWithTime))
     }
 
-    const fn time_table(&self) -> RowTable<4, 4> {
-        RowTable::without_summary(self.section(Tag::ByTime))
+    const fn pending_by_time_table(&self) -> RowTable<4, 4> {
+        RowTable::without_summary(self.section(Tag::PendingByTime))
     }
 }
 
 /// Updates of pending entries.
-impl Group {
+impl StreamGroup {
     /// Applies the update that `decide` returns for each ID, in order. Fastest if the IDs ascend.
     ///
     /// `decide` gets the ID's current delivery. It may read the stream's entries, but not this group's pending entries.
@@ -263,13 +269,13 @@ impl Group {
         count
     }
 
-    /// Removes the rows of the deferred acknowledgements. This affects neither replies nor the group's own record.
+    /// Removes the buffered acknowledged entries from the pending tables. Changes no reply, nor the group's own record.
     pub fn flush_acks(mut self, stream: &mut Collection<'_>) {
         let acknowledged = self.deferred_acks(stream);
         let (ids, emptied): (Vec<_>, _) =
             (acknowledged.ids().collect(), acknowledged.without_acks());
         if !ids.is_empty() {
-            self.section(Tag::Acknowledged).put(stream, &[], &emptied.encode_with_acks(&[]));
+            self.section(Tag::DeferredAcks).put(stream, &[], &emptied.encode_with_acks(&[]));
             self.change_rows(stream, &ids, &mut |_, _, _| PendingUpdate::Remove);
         }
     }
@@ -282,7 +288,8 @@ impl Group {
             return;
         }
         let rows: Vec<_> = self.id_table().rows_from(stream, [0; 2]).collect();
-        let [first, last] = [Tag::ById, Tag::ByTime].map(|it| self.section(it).rank_range(stream));
+        let [first, last] =
+            [Tag::PendingById, Tag::PendingByTime].map(|it| self.section(it).rank_range(stream));
         stream.remove_range(first.start..last.end);
         (self.table_layout, self.inserted_rows) = (TableLayout::TimeSearchable, rows.len() as u64);
         apply_changes(stream, self.id_table(), &mut rows.iter().map(|&row| (row, true)).collect());
@@ -300,10 +307,10 @@ impl Group {
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
             let rows = self.id_table().rows_from(stream, first.parts()).take(INDEX_BATCH_SIZE);
-            let mut timed: RowChanges<4> = rows.map(|row| (time_row(row), true)).collect();
+            let mut timed: RowChanges<4> = rows.map(|row| (time_index_row(row), true)).collect();
             let last_id = timed.last().map(|&([.., ms, sequence], _)| StreamId::new(ms, sequence));
             next = last_id.and_then(StreamId::next);
-            apply_changes(stream, self.time_table(), &mut timed);
+            apply_changes(stream, self.pending_by_time_table(), &mut timed);
         }
     }
 
@@ -322,7 +329,7 @@ impl Group {
         }
         if !found.is_empty() {
             let record = acknowledged.encode_with_acks(&found);
-            self.section(Tag::Acknowledged).put(stream, &[], &record);
+            self.section(Tag::DeferredAcks).put(stream, &[], &record);
         }
         found.len()
     }
@@ -345,31 +352,31 @@ impl Group {
                     self.inserted_rows = self.inserted_rows.wrapping_add(old.is_none().into());
                     push_row_change(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
                 } else {
-                    push_row_change(&mut owned, [old, new].map(|row| row.map(consumer_row)));
+                    push_row_change(&mut owned, [old, new].map(|row| row.map(consumer_index_row)));
                 }
                 if self.table_layout == TableLayout::SortedByTime {
-                    push_row_change(&mut timed, [old, new].map(|row| row.map(time_row)));
+                    push_row_change(&mut timed, [old, new].map(|row| row.map(time_index_row)));
                 }
             }
             cursor.close(stream);
             apply_changes(stream, self.consumer_table(), &mut owned);
             apply_changes(stream, self.timed_consumer_table(), &mut dated);
-            apply_changes(stream, self.time_table(), &mut timed);
+            apply_changes(stream, self.pending_by_time_table(), &mut timed);
             self.recount(stream, &owned);
             self.recount(stream, &dated);
             if !removed.is_empty() {
-                self.add_removed_count(stream, removed.len());
+                self.count_removed_rows(stream, removed.len());
                 stream.add_trim_candidates(removed);
             }
         }
     }
 
-    fn add_removed_count(&self, stream: &mut Collection<'_>, count: usize) {
+    fn count_removed_rows(&self, stream: &mut Collection<'_>, count: usize) {
         if self.is_time_searchable() {
             let mut acknowledged = self.deferred_acks(stream);
             acknowledged.removed_rows = acknowledged.removed_rows.wrapping_add(count as u64);
             let record = acknowledged.encode_with_acks(&[]);
-            self.section(Tag::Acknowledged).put(stream, &[], &record);
+            self.section(Tag::DeferredAcks).put(stream, &[], &record);
         }
     }
 
@@ -388,7 +395,7 @@ impl Group {
         for changes in by_consumer.chunk_by(|one, other| one.0[0] == other.0[0]) {
             let owner = ConsumerId(changes[0].0[0]);
             let gain = changes.iter().map(|&(_, is_added)| if is_added { 1 } else { -1 }).sum();
-            let count = self.owned_rows(stream, owner).saturating_add_signed(gain);
+            let count = self.consumer_row_count(stream, owner).saturating_add_signed(gain);
             self.section(Tag::PendingCounts).put_numbers(stream, &owner.key(), &[count]);
         }
     }
@@ -426,24 +433,26 @@ const fn row_id(&[ms, sequence, ..]: &PendingRow) -> StreamId {
     StreamId::new(ms, sequence)
 }
 
-/// Returns a row's delivery time and serial. A released entry has time 0, even if a restored payload set another.
+/// Returns a pending entry's delivery time and serial number. An entry without a consumer has time 0, even if restored
+/// data says otherwise.
 const fn delivery_age(&[_, _, owner, time_ms, _, serial]: &PendingRow) -> DeliveryAge {
     [if owner == ConsumerId::UNOWNED.0 { 0 } else { time_ms }, serial]
 }
 
-/// Returns the by-consumer row with its time. The serial is 0, since no query sorts one consumer's entries by time.
+/// Builds a pending entry's row in the per-consumer index, with its delivery time. The tie-breaking serial number is 0,
+/// since no query sorts one consumer's entries by time.
 const fn timed_consumer_row([ms, sequence, owner, time_ms, ..]: PendingRow) -> [u64; 5] {
     [owner, ms, sequence, time_ms, 0]
 }
 
-const fn consumer_row([ms, sequence, owner, ..]: PendingRow) -> [u64; 3] {
+const fn consumer_index_row([ms, sequence, owner, ..]: PendingRow) -> [u64; 3] {
     [owner, ms, sequence]
 }
 
-const fn time_row([ms, sequence, _, time_ms, _, serial]: PendingRow) -> [u64; 4] {
+const fn time_index_row([ms, sequence, _, time_ms, _, serial]: PendingRow) -> [u64; 4] {
     [time_ms, serial, ms, sequence]
 }
 
 fn decode_count(value: &[u8]) -> u64 {
-    varints::<1>(value)[0]
+    decode_varints::<1>(value)[0]
 }

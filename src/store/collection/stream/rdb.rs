@@ -4,19 +4,19 @@ use sunstar_base::Rules;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
 
 use super::entries::StreamHeader;
-use super::group::{Consumer, ConsumerId, Group};
+use super::group::{Consumer, ConsumerId, StreamGroup};
 use super::pending::{Delivery, PendingUpdate};
 use crate::collection::value::Collection;
 
 impl Collection<'_> {
     /// Returns the stream's counters and consumer groups: everything but its entries and last ID.
     pub(crate) fn stream_state(&self) -> StreamState {
-        let StreamHeader { max_deleted_id: deleted, removed, .. } = self.header();
+        let StreamHeader { max_deleted_id: deleted, removed_count, .. } = self.header();
         let groups = self.groups().map(|(name, group)| self.export_group(name, &group)).collect();
-        StreamState { max_deleted_id: deleted, removed_count: removed, groups }
+        StreamState { max_deleted_id: deleted, removed_count, groups }
     }
 
-    fn export_group(&self, name: &[u8], group: &Group) -> ConsumerGroup {
+    fn export_group(&self, name: &[u8], group: &StreamGroup) -> ConsumerGroup {
         let (mut consumers, mut positions) = (Vec::new(), std::collections::BTreeMap::new());
         for (name, Consumer { id, seen_ms, active_ms }) in group.consumers(self) {
             positions.insert(id, consumers.len());
@@ -45,8 +45,8 @@ impl Collection<'_> {
         rules: Rules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (max_deleted_id, removed) = (state.max_deleted_id, state.removed_count);
-        self.set_header(StreamHeader { max_deleted_id, removed, ..self.header() });
+        let (max_deleted_id, removed_count) = (state.max_deleted_id, state.removed_count);
+        self.set_header(StreamHeader { max_deleted_id, removed_count, ..self.header() });
         state.groups.iter().try_for_each(|group| {
             self.import_group(group, rules);
             check(self)

@@ -9,18 +9,18 @@ use sunstar_rdb::StreamId;
 
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, charge_visit};
+use crate::collection::value::{Collection, charge_element_read};
 
 /// Offsets in a record's name: the maximum ID (so that records sort last), the group number, then the record type.
 const GROUP_OFFSET: usize = 16;
 pub(super) const TYPE_OFFSET: usize = GROUP_OFFSET + 8;
 const PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 
-/// The section that lists consumer groups by name. It uses group number 0, which no group has.
+/// The stream's records that list its consumer groups by name. They use group number 0, which no group has.
 pub(super) const GROUP_DIRECTORY: RecordSection = RecordSection::new(0, Tag::NameDirectory);
 
 /// The stream-wide record sections for shared field names and for the state of `XTRIM ACKED`.
-pub(super) const NAME_PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
+pub(super) const FIELD_NAME_PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
 pub(super) const TRIM_FRONTIER: RecordSection = RecordSection::with_raw_type(0, 2);
 pub(super) const TRIM_CANDIDATES: RecordSection = RecordSection::with_raw_type(0, 3);
 
@@ -33,17 +33,17 @@ pub(super) enum Tag {
     ConsumerNames = 1,
     PendingCounts = 2,
     /// Pending entries by ID, by consumer and by the time of their delivery.
-    ById = 3,
-    ByConsumer = 4,
-    ByTime = 5,
-    /// The recent acknowledgements whose pending rows are not yet removed.
-    Acknowledged = 6,
-    /// Pending entries by consumer, with delivery times. Its summary levels use the following odd numbers.
+    PendingById = 3,
+    PendingByConsumer = 4,
+    PendingByTime = 5,
+    /// The recently acknowledged stream entries that are not yet removed from the tables of pending entries.
+    DeferredAcks = 6,
+    /// Pending entries by consumer, with delivery times. The next odd numbers are its index of oldest deliveries.
     ByConsumerWithTime = 7,
-    /// The first level of the age summary of pending entries by ID. Higher levels use the following even numbers.
-    ByIdSummary = 8,
-    /// The highest type number that a summary level may use.
-    MaxSummary = 254,
+    /// The index of the oldest delivery in each block of `PendingById`. Its higher levels use the following even numbers.
+    OldestPendingIndex = 8,
+    /// The highest record type that a level of an index of oldest deliveries may use.
+    LastSummaryLevel = 254,
 }
 
 /// The contiguous, key-sorted records of one consumer group and record type.
@@ -64,10 +64,11 @@ impl RecordSection {
         Self(prefix)
     }
 
-    /// Returns the section that stores this table's next summary level. Levels grow only logarithmically with the
-    /// writes, so their record type numbers do not run out.
+    /// Returns the records that hold the next level of this table's index of oldest deliveries. Levels grow only
+    /// logarithmically with the writes, so their record type numbers do not run out.
     pub(super) fn summary_section(mut self) -> Option<Self> {
-        let topic = self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::MaxSummary as u8)?;
+        let topic =
+            self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::LastSummaryLevel as u8)?;
         self.0[TYPE_OFFSET] = topic;
         Some(self)
     }
@@ -119,12 +120,13 @@ impl RecordSection {
         key: &[u8],
     ) -> impl Iterator<Item = Element<'a>> + use<'a> {
         let mut items = self.with_record_name(key, |name| {
-            // Charge two lookups (the rank, then the element), so that existing log entries replay at the same cost.
+            // Charge the CPU cost of two lookups (rank, then element), so that old log entries replay at the same cost.
             stream.charge_lookup_cost(name);
             stream.charge_lookup_cost(&[]);
             stream.tree().map(|tree| tree.items_from((u64::MAX, name)))
         });
-        let later = std::iter::from_fn(move || Some(charge_visit(items.as_mut()?.next()?.into())));
+        let later =
+            std::iter::from_fn(move || Some(charge_element_read(items.as_mut()?.next()?.into())));
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
@@ -150,7 +152,7 @@ pub(super) fn is_record_name(name: &[u8]) -> bool {
 }
 
 /// Returns the number of the consumer group that a stream element belongs to, or 0 if there is none.
-pub(super) fn group_of(element: Element<'_>) -> u64 {
+pub(super) fn group_number_of(element: Element<'_>) -> u64 {
     let number = element.name.get(GROUP_OFFSET..).and_then(<[u8]>::first_chunk);
     number.map_or(0, |number| u64::from_be_bytes(*number))
 }
@@ -197,6 +199,6 @@ fn split_long_varint(mut bytes: &[u8]) -> (u64, &[u8]) {
     (number, bytes)
 }
 
-pub(super) fn varints<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
+pub(super) fn decode_varints<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
     std::array::from_fn(|_| take_varint(&mut bytes))
 }

@@ -22,26 +22,26 @@ use crate::collection::value::Collection;
 /// The size per column, in bytes, above which a block is split. The base row plus one row always fit.
 const BLOCK_BYTES_PER_COLUMN: usize = 48;
 
-/// The metered cost, in instructions, of decoding or encoding a row.
+/// The CPU cost, in instructions, that a command is charged for decoding or encoding one table row.
 const ROW_CPU_COST: u64 = 4;
 
-/// The key column value of a table's last (*open*) block. It is the maximum, so that block takes all later rows.
+/// The upper key bound, in each column, of a table's last (*open*) block, which therefore takes all appended rows.
 pub(super) const MAX_KEY: u64 = u64::MAX;
 
 /// A sorted table of stream metadata. Each row has `N` numbers, of which the first `K` form a unique key.
 #[derive(Clone, Copy)]
 pub(super) struct RowTable<const K: usize, const N: usize> {
     pub(super) section: RecordSection,
-    /// The summary that records each block's oldest row, if the table has one.
-    pub(super) age_summary: Option<AgeSummary<N>>,
+    /// An optional index of each block's oldest delivery, used to find idle pending entries without a full scan.
+    pub(super) age_summary: Option<OldestRowIndex<N>>,
 }
 
 /// The time and serial number of a delivery. Lower values are older.
 pub(super) type DeliveryAge = [u64; 2];
 
-/// The section that stores a table's age summary, and the function that returns a row's age.
+/// Where a table's index of each block's oldest delivery is stored, and how to get a row's delivery time.
 #[derive(Clone, Copy)]
-pub(super) struct AgeSummary<const N: usize> {
+pub(super) struct OldestRowIndex<const N: usize> {
     pub(super) section: RecordSection,
     pub(super) row_age: fn(&[u64; N]) -> DeliveryAge,
 }
@@ -60,11 +60,11 @@ struct RowBlock<const K: usize, const N: usize> {
     bytes: Vec<u8>,
     /// The offset of the first row in `bytes`.
     offset: usize,
-    /// The last key sought (at most `upper`), and its row's byte range, which is empty if the row is absent.
+    /// The cursor's key (at most `upper`), and the byte range of that key's row, which is empty if the row is absent.
     seek_key: [u64; K],
     row_range: Range<usize>,
     is_changed: bool,
-    /// Whether the block's oldest row may differ from the one recorded in the summary.
+    /// Whether the block's oldest delivery may have changed, so that the index of oldest deliveries needs an update.
     age_stale: bool,
 }
 
@@ -158,7 +158,8 @@ impl<const K: usize, const N: usize> RowCursor<K, N> {
     pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
         if table.age_summary.is_some() && !block.age_stale && block.upper != [MAX_KEY; K] {
-            // Most new rows are the youngest in their block, so one comparison usually avoids a summary update.
+            // An insert needs no update to the index of oldest deliveries unless its row may be the oldest. Most new
+            // rows are the newest, which one comparison usually shows.
             let first =
                 take_row(&mut &block.bytes[block.offset..]).filter(|_| block.row_range.is_empty());
             let ages = first.map(|it| decode_row(it, &block.base_row)).zip(row);

@@ -13,34 +13,37 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::records::RecordSection;
-use super::rows::{AgeSummary, DeliveryAge, MAX_KEY, RowTable};
+use super::rows::{DeliveryAge, MAX_KEY, OldestRowIndex, RowTable};
 use crate::collection::value::Collection;
 
-/// A table with one row per block: the block's key, left-padded with zeros, and the age of its oldest row.
+/// An index for finding idle pending entries. For each block of another table, it has the block's key (left-padded with
+/// zeros) and its oldest delivery.
 pub(super) type SummaryTable = RowTable<3, 5>;
 
 type RowIter<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 
 impl SummaryTable {
-    /// Creates a table whose last two columns hold a delivery time and serial number, with a summary of its own.
+    /// Creates one level of the index of oldest deliveries. The last two columns hold a delivery's time and serial
+    /// number, and the next level indexes this table in turn.
     pub(super) fn with_age_columns(section: RecordSection) -> Self {
-        let summarize = |section| AgeSummary { section, row_age: |row| [row[3], row[4]] };
+        let summarize = |section| OldestRowIndex { section, row_age: |row| [row[3], row[4]] };
         Self { section, age_summary: section.summary_section().map(summarize) }
     }
 }
 
 impl<const K: usize, const N: usize> RowTable<K, N> {
-    /// Returns the rows from `key` on that were delivered at or before `time_ms`.
+    /// Returns the rows of pending stream entries, from `key` on, that were last delivered at or before `time_ms`.
     pub(super) fn rows_idle_since<'a>(
         self,
         stream: &'a Collection<'a>,
         key: [u64; K],
         time_ms: u64,
     ) -> RowIter<'a, N> {
-        let closed =
-            self.summary_table(stream).map(|it| it.rows_idle_since(stream, pad_key(key), time_ms));
-        let (bounds, mut last) = (closed.into_iter().flatten().map(block_bound), None);
-        // Skip repeated blocks, which a malformed restored summary may contain at every level.
+        let closed = self
+            .summary_table(stream)
+            .map(|it| it.rows_idle_since(stream, to_summary_key(key), time_ms));
+        let (bounds, mut last) = (closed.into_iter().flatten().map(block_upper_bound), None);
+        // Skip repeated blocks, which the index may list at every level if it was restored from malformed data.
         let bounds = bounds.chain([[MAX_KEY; K]]).filter(move |&bound| {
             let is_next = last < Some(bound);
             last = last.max(Some(bound));
@@ -56,7 +59,8 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         stream: &'a Collection<'a>,
         key: [u64; K],
     ) -> RowIter<'a, N> {
-        let closed = self.summary_table(stream).map(|it| it.rows_by_age(stream, pad_key(key)));
+        let closed =
+            self.summary_table(stream).map(|it| it.rows_by_age(stream, to_summary_key(key)));
         let mut closed = closed.into_iter().flatten().peekable();
         let (mut heap, mut seen) = (BinaryHeap::new(), BTreeSet::new());
         let mut next = Some([MAX_KEY; K]);
@@ -68,14 +72,14 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
                 }
                 let oldest = heap.peek().map(|Reverse((age, _))| *age);
                 match closed.next_if(|row| oldest.is_none_or(|age| [row[3], row[4]] < age)) {
-                    Some(row) => next = Some(block_bound(row)),
+                    Some(row) => next = Some(block_upper_bound(row)),
                     None => return heap.pop().map(|Reverse((_, row))| row),
                 }
             }
         }))
     }
 
-    /// Updates a block's row in the summary from the block's current `rows`.
+    /// Recomputes a block's oldest delivery from its `rows`, and stores it in the index that finds idle entries.
     pub(super) fn update_summary(
         self,
         stream: &mut Collection<'_>,
@@ -84,7 +88,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     ) {
         let Some(ages) = self.age_summary.filter(|_| bound != [MAX_KEY; K]) else { return };
         let (key @ [first, second, third], mut cursor) =
-            (pad_key(bound), SummaryTable::with_age_columns(ages.section).cursor());
+            (to_summary_key(bound), SummaryTable::with_age_columns(ages.section).cursor());
         let oldest = rows.map(|row| <(u64, u64)>::from((ages.row_age)(&row))).min();
         let row = oldest.map(|(time_ms, serial)| [first, second, third, time_ms, serial]);
         if cursor.seek(stream, key) != row {
@@ -104,10 +108,10 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
     }
 }
 
-fn pad_key<const K: usize>(key: [u64; K]) -> [u64; 3] {
+fn to_summary_key<const K: usize>(key: [u64; K]) -> [u64; 3] {
     std::array::from_fn(|at| (at + K).checked_sub(3).map_or(0, |at| key[at]))
 }
 
-fn block_bound<const K: usize>(row: [u64; 5]) -> [u64; K] {
+fn block_upper_bound<const K: usize>(row: [u64; 5]) -> [u64; K] {
     std::array::from_fn(|at| row[at + 3 - K])
 }

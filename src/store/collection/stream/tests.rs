@@ -7,15 +7,15 @@ use sunstar_base::{ClusterVersion, Rules};
 use sunstar_rdb::StreamId;
 
 use super::keys::{PACKABLE_ID_MS_END, PackedKey};
-use super::records::{NAME_PAGES, RecordSection, TRIM_CANDIDATES, Tag};
-use super::{ConsumerId, Delivery, Group, PendingUpdate, StreamHeader};
-use crate::collection::{Collection, DiffCursor, Format, Kind, SavedItems, UndoLog};
+use super::records::{FIELD_NAME_PAGES, RecordSection, TRIM_CANDIDATES, Tag};
+use super::{ConsumerId, Delivery, PendingUpdate, StreamGroup, StreamHeader};
+use crate::collection::{Collection, DiffCursor, Kind, SavedItemKeys, UndoLog, ValueFormat};
 use crate::tree::Item;
 
 const V5_RULES: Rules = ClusterVersion::FIFTH.rules();
 const V6_RULES: Rules = ClusterVersion::SIXTH.rules();
 
-fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
+fn stream_with_group(rules: Rules) -> (Collection<'static>, StreamGroup) {
     let mut stream = Collection::new(Kind::Stream);
     stream.set_header(StreamHeader::default());
     let group = stream.add_group(b"g", (StreamId(1), None), rules);
@@ -54,23 +54,28 @@ fn random_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
 /// Each pending entry with the serial number of its delivery.
 type PendingModel = BTreeMap<StreamId, (Delivery, u64)>;
 
-fn compare_pending(stream: &Collection<'_>, group: Group, model: &PendingModel, random: &mut Rng) {
+fn compare_pending(
+    stream: &Collection<'_>,
+    group: StreamGroup,
+    model: &PendingModel,
+    random: &mut Rng,
+) {
     let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
     let later = || model.range(first..).map(|(&id, it)| (id, it.0));
     assert!(group.pending_from_id(stream, first).eq(later()));
-    let owned = later().filter(|it| it.1.owner == owner).map(|it| it.0);
-    assert!(group.pending_ids(stream, owner, first).eq(owned));
+    let own_ids = later().filter(|it| it.1.owner == owner).map(|it| it.0);
+    assert!(group.pending_ids(stream, owner, first).eq(own_ids));
     assert_eq!(group.pending_count(stream), model.len() as u64);
     assert_eq!(group.last_pending(stream), model.keys().next_back().copied());
     let count = |owner| model.values().filter(|it| it.0.owner == owner).count() as u64;
     let owners = (1..4).map(|it| (ConsumerId(it), count(ConsumerId(it))));
-    assert!(group.owners(stream).eq(owners.filter(|it| it.1 > 0)));
+    assert!(group.pending_per_consumer(stream).eq(owners.filter(|it| it.1 > 0)));
     let time_ms = random.u64(..40) << 30;
     for owner in [None, Some(owner)] {
         let is_old = |it: &(StreamId, Delivery)| it.1.time_ms <= time_ms;
         let found = group.filter_pending(stream, owner, first, Some(time_ms));
-        let owned = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
-        assert!(found.filter(is_old).eq(owned.filter(is_old)));
+        let own_ids = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
+        assert!(found.filter(is_old).eq(own_ids.filter(is_old)));
     }
     if group.is_sorted_by_time() {
         let rows = model.iter().map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)));
@@ -114,7 +119,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         assert_eq!(group.is_time_searchable(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        let remaining = stream.len() - NAME_PAGES.rank_range(&stream).len();
+        let remaining = stream.len() - FIELD_NAME_PAGES.rank_range(&stream).len();
         assert_eq!(remaining, 2, "the header and the entry stay");
     }
 }
@@ -220,15 +225,16 @@ fn field_names_are_shared_and_unique_names_cost_little() {
 fn a_part_with_a_malformed_packed_key_is_rejected() {
     let mut stream = Collection::new(Kind::Stream);
     stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6_RULES);
-    let (format, part, _) = stream.make_large().encode_part(None, DiffCursor::default(), 1_000);
+    let (format, part, _) =
+        stream.convert_to_large().encode_part(None, DiffCursor::default(), 1_000);
     assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
     assert!(format.needs_version_6(&part[..15]) && format.needs_version_6(&part[15..]));
-    assert_eq!(Format::validate(format.flags(), &part), Some(format));
+    assert_eq!(ValueFormat::validate(format.flags(), &part), Some(format));
     // Corrupt in turn the change tag, the milliseconds, the sequence number's length and its leading byte.
     for (at, byte) in [(0, 1), (8, 0xF0), (10, 0xF2), (10, 1), (11, 0)] {
         let mut changed = part.clone();
         changed[at] = byte;
-        assert_eq!(Format::validate(format.flags(), &changed), None, "byte {at}");
+        assert_eq!(ValueFormat::validate(format.flags(), &changed), None, "byte {at}");
     }
 }
 
@@ -238,15 +244,16 @@ fn malformed_records_and_entries_cause_no_panic() {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
-        let topics = [Tag::NameDirectory, Tag::PendingCounts, Tag::ById, Tag::ByConsumer];
-        let extra_tags = [Tag::Acknowledged, Tag::ByConsumerWithTime, Tag::ByIdSummary];
+        let topics =
+            [Tag::NameDirectory, Tag::PendingCounts, Tag::PendingById, Tag::PendingByConsumer];
+        let extra_tags = [Tag::DeferredAcks, Tag::ByConsumerWithTime, Tag::OldestPendingIndex];
         let sections = topics.into_iter().chain(extra_tags).map(|it| RecordSection::new(1, it));
-        for section in sections.chain([NAME_PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
+        for section in sections.chain([FIELD_NAME_PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
             section.put(&mut stream, &random_bytes(random, 40), &random_bytes(random, 400));
         }
         for short in random_ids(random).into_iter().filter_map(PackedKey::from_id) {
             let ((order, name), value) = (short.key(), random_bytes(random, 40));
-            stream.make_large().put(Item { order, name, value: &value });
+            stream.convert_to_large().put(Item { order, name, value: &value });
         }
         stream.mark_untrimmable(&[], StreamId::MAX);
         group.sort_by_time(&mut stream);
@@ -261,7 +268,7 @@ fn malformed_records_and_entries_cause_no_panic() {
         assert!(stream.entries_in(stream.entry_ranks(), false).all(|it| it.fields.count() > 0));
         assert_eq!(stream.to_rdb().stream_state().groups.len(), 1);
         stream.remove_group(b"g", &group);
-        assert_eq!(super::records::group_of(stream.at(stream.len() - 1)), 0);
+        assert_eq!(super::records::group_number_of(stream.at(stream.len() - 1)), 0);
     }
 }
 
@@ -270,12 +277,12 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
     let (mut stream, _) = stream_with_group(V6_RULES);
     (1..900)
         .for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], V6_RULES));
-    let whole = stream.make_large().hash();
+    let whole = stream.convert_to_large().hash();
     for count in [15, 16, 100, 255, 256] {
         let [together, singly] = [count, 1].map(|step| {
             let (large, start, end) =
-                (stream.make_large(), sunstar_meter::total_work_used(), 1 + step);
-            large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6_RULES, None));
+                (stream.convert_to_large(), sunstar_meter::total_work_used(), 1 + step);
+            large.begin_undo_log(UndoLog::new(0, SavedItemKeys::default(), V6_RULES, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let log = large.take_undo_log().unwrap();
             let work = sunstar_meter::total_work_used() - start;

@@ -13,28 +13,29 @@ use super::records::{GROUP_DIRECTORY, TRIM_CANDIDATES, TRIM_FRONTIER};
 use super::rows::RowTable;
 use crate::collection::value::Collection;
 
-const CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_summary(TRIM_CANDIDATES);
+const TRIM_CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_summary(TRIM_CANDIDATES);
 
-/// The base limit on blocks of `XTRIM ACKED` candidates; every two other records allow one more block. With more
-/// candidates than that, a full scan of the stream costs little extra.
-const CANDIDATE_BLOCKS_BASE: usize = 4;
+/// The list of IDs that `XTRIM ACKED` must recheck may take this many blocks, plus one per two other metadata records.
+/// With more IDs than that, a full scan of the stream costs little extra.
+const CANDIDATE_BLOCKS_BASE_MAX: usize = 4;
 
 impl Collection<'_> {
     /// Returns the ID below which `XTRIM ACKED` can remove only the [candidates](Self::trim_candidates), once all
-    /// groups have [flushed](super::Group::flush_acks) their acknowledgements.
+    /// groups have [flushed](super::StreamGroup::flush_acks) their acknowledgements.
     pub fn trim_frontier(&self) -> StreamId {
         TRIM_FRONTIER.get_unmetered(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
     }
 
-    /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
+    /// Returns, in order, the IDs that `XTRIM ACKED` must recheck: those in the range it skips (below `trim_frontier`)
+    /// that have stopped being pending in some group.
     pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
         let frontier = self.trim_frontier();
-        let rows = CANDIDATE_TABLE.rows_from(self, [0; 2]);
+        let rows = TRIM_CANDIDATE_TABLE.rows_from(self, [0; 2]);
         let ids = rows.map(|[ms, sequence]| StreamId::new(ms, sequence));
         ids.take_while(move |&id| id < frontier)
     }
 
-    /// Lets later `XTRIM ACKED` calls skip `ids` and the entries up to `end`, which are still needed or removed.
+    /// Lets later `XTRIM ACKED` calls skip `ids` and all entries below `end`: each is removed or needed by a group.
     pub fn mark_untrimmable(&mut self, ids: &[StreamId], end: StreamId) {
         self.set_trim_candidates(ids, false);
         if end > self.trim_frontier() {
@@ -42,7 +43,7 @@ impl Collection<'_> {
         }
     }
 
-    /// Lowers the trim frontier to `id`, because later entries may become trimmable without having been pending.
+    /// Makes `XTRIM ACKED` rescan from `id`, because later entries may become trimmable without having been pending.
     pub fn lower_trim_frontier(&mut self, id: StreamId) {
         if id >= self.trim_frontier() {
             return;
@@ -70,14 +71,14 @@ impl Collection<'_> {
         self.set_trim_candidates(&ids, true);
         let blocks = TRIM_CANDIDATES.rank_range(self).len();
         let other_records = self.len() - GROUP_DIRECTORY.rank(self, &[]) - blocks;
-        // Drop an oversized candidate list, so that streams that never use `XTRIM ACKED` stop maintaining it.
-        if blocks > CANDIDATE_BLOCKS_BASE + other_records / 2 {
+        // Drop an oversized list of IDs to recheck, so that streams that never use `XTRIM ACKED` stop maintaining it.
+        if blocks > CANDIDATE_BLOCKS_BASE_MAX + other_records / 2 {
             self.lower_trim_frontier(StreamId::ZERO);
         }
     }
 
     fn set_trim_candidates(&mut self, ids: &[StreamId], is_candidate: bool) {
-        let mut cursor = CANDIDATE_TABLE.cursor();
+        let mut cursor = TRIM_CANDIDATE_TABLE.cursor();
         for id in ids {
             cursor.seek(self, id.parts());
             cursor.set(self, is_candidate.then_some(id.parts()));

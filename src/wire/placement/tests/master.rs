@@ -3,8 +3,8 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::limits::{ANNEX_MAX, AUTHOR_MAX, USER_TABLE_MAX};
 use sunstar_placement::{
-    AmendedGroup, GROUPS_MAX, GroupInfo, HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, HISTORY_ITEMS_MAX,
-    META, MapAmendment, MapParts, Master, NodeInfo,
+    AmendedGroup, GROUPS_MAX, GroupInfo, HANDOVER_EPOCHS_KEPT, HANDOVER_RANGES_KEPT,
+    HISTORY_ITEMS_MAX, META, MapAmendment, MapParts, Master, NodeInfo,
 };
 
 use super::*;
@@ -116,7 +116,7 @@ fn commands_and_answers_are_read_as_they_were_written() {
 #[test]
 fn invalid_maps_are_rejected_with_their_cause() {
     let mut wrong = sample_master().latest().to_parts();
-    wrong.ranges[0].2 = META;
+    wrong.slot_ranges[0].2 = META;
     let refused = decode_map(&encode_map_parts(&wrong));
     assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::BadOwner(0))));
     let refused = decode_map(&encode_map(&sample_master().latest().clone())[8..]);
@@ -165,15 +165,15 @@ fn the_largest_state_fits_where_it_is_kept() {
         epoch,
         at: WallTime(1),
         reason: Reason::AddNode(NodeId(1)),
-        nodes: ListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
-        groups: ListDiff { new: Vec::new(), old_items: (1..=groups).map(old_group).collect() },
+        node_diff: ListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
+        group_diff: ListDiff { new: Vec::new(), old_items: (1..=groups).map(old_group).collect() },
         old_meta_group: Some(old_group(0)),
         ..empty_change()
     };
     let max = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
         .map(|slot| (slot.number(), slot.number(), GroupId(1 + u32::from(slot.number()) % max)));
-    let runs = u16::try_from(HANDOVER_RANGES_KEPT / HANDOVERS_KEPT).expect("few");
+    let runs = u16::try_from(HANDOVER_RANGES_KEPT / HANDOVER_EPOCHS_KEPT).expect("few");
     let handover = |epoch: u64| Handover {
         epoch,
         ranges: (0..runs).map(|slot| (slot, slot, GroupId(1 + u32::from(slot)))).collect(),
@@ -186,8 +186,8 @@ fn the_largest_state_fits_where_it_is_kept() {
         groups: (1..=max).map(old_group).collect(),
         draining: (1..=253).map(NodeId).collect(),
         leaving: (2..=max).map(GroupId).collect(),
-        ranges: ranges.collect(),
-        handovers: (2..HANDOVERS_KEPT as u64 + 2).map(handover).collect(),
+        slot_ranges: ranges.collect(),
+        handovers: (2..HANDOVER_EPOCHS_KEPT as u64 + 2).map(handover).collect(),
     };
     let history: Vec<_> = (0..changes as u64).map(change).collect();
     let users = UserTable { version: 1, bytes: vec![0; USER_TABLE_MAX] };

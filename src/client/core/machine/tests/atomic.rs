@@ -50,13 +50,13 @@ fn a_batch_that_fails_changes_nothing() {
     ];
     world.core.submit_multi(world.now, 30, &commands).expect("within the limits");
     world.run_until(4 + 4 + 4 + 3);
-    let aborted = Saved::Rejected(Rejection::Aborted);
+    let aborted = OwnedOutcome::Rejected(Rejection::Aborted);
     for first in [10, 20] {
         assert_eq!(world.applied_result(first), (Effect::CompareFailed, 0, &b""[..]));
         assert!((first + 1..first + 4).all(|ticket| world.outcomes[&ticket] == aborted));
     }
     assert_eq!([&world.outcomes[&30], &world.outcomes[&31]], [&aborted, &aborted]);
-    assert_eq!(world.outcomes[&32], Saved::Rejected(Rejection::NotANumber));
+    assert_eq!(world.outcomes[&32], OwnedOutcome::Rejected(Rejection::NotANumber));
     assert_eq!(KEYS.map(|key| stored_value(&world, key)), ["x", "x", "1"]);
 }
 
@@ -90,23 +90,24 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
             let outcomes = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
             let found = a.matches(&format!("<{first}>")).count();
             match outcomes[0] {
-                Saved::Applied { effect: Effect::Done, log_position: start, .. } => {
+                OwnedOutcome::Applied { effect: Effect::Done, log_position: start, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
                     for (position, saved) in (start.position..).zip(outcomes) {
-                        let Saved::Applied { log_position, .. } = saved else {
+                        let OwnedOutcome::Applied { log_position, .. } = saved else {
                             panic!("{saved:?}")
                         };
                         assert_eq!(*log_position, Place { position, ..*start }, "seed {seed}");
                     }
                     applied += 1;
                 }
-                Saved::Unknown(_) => {
+                OwnedOutcome::Unknown(_) => {
                     assert!(found <= 1, "seed {seed}: {first} happened {found} times");
-                    assert!(outcomes.iter().all(|saved| matches!(saved, Saved::Unknown(_))));
+                    assert!(outcomes.iter().all(|saved| matches!(saved, OwnedOutcome::Unknown(_))));
                 }
                 _ => {
                     assert_eq!(found, 0, "seed {seed}: {first} failed");
-                    let rejected = |saved: &&&Saved| matches!(saved, Saved::Rejected(_));
+                    let rejected =
+                        |saved: &&&OwnedOutcome| matches!(saved, OwnedOutcome::Rejected(_));
                     assert_eq!(outcomes[1..].iter().filter(rejected).count(), 3, "{outcomes:?}");
                     failed += 1;
                 }

@@ -23,7 +23,7 @@ fn with_equidistant_leaders(mut world: World) -> World {
 
 /// The nodes that commands are sent to.
 fn target_nodes(world: &World) -> Vec<u64> {
-    let used = world.core.shared.links.iter().filter(|(_, link)| link.is_used());
+    let used = world.core.shared.links.iter().filter(|(_, link)| link.is_used_by_channel());
     used.filter_map(|(&link, _)| Some(world.core.shared.remote_node(link)?.0)).collect()
 }
 

@@ -105,7 +105,8 @@ fn a_stuck_migration_rejects_commands_by_their_deadline() {
         assert!(world.outcomes.len() as u64 > late, "{} after {age}", world.outcomes.len());
     }
     world.run_until(400);
-    let moving = |ticket: &u64| world.outcomes[ticket] == Saved::Rejected(Rejection::SlotMoving);
+    let moving =
+        |ticket: &u64| world.outcomes[ticket] == OwnedOutcome::Rejected(Rejection::SlotMoving);
     let certain = (1..400).filter(moving).count();
     assert_eq!(certain, 399, "all are told that it did not happen");
     assert_eq!(world.cluster.store[&b"k"[..]], b"x");
@@ -133,8 +134,9 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
             let stored = &world.cluster.store[&key(number)];
             assert_eq!(stored, count.to_string().as_bytes(), "seed {seed}, key {number}");
         }
-        let applied =
-            |outcome: &Saved| matches!(outcome, Saved::Applied { effect: Effect::Done, .. });
+        let applied = |outcome: &OwnedOutcome| {
+            matches!(outcome, OwnedOutcome::Applied { effect: Effect::Done, .. })
+        };
         assert!(world.outcomes.values().all(applied), "seed {seed}");
         assert!(world.cluster.repetitions > 0, "seed {seed}: no retry was one");
         assert!(world.core.counters().rerouted > 100, "seed {seed}: few slots moved");
@@ -167,14 +169,14 @@ fn an_unanswered_write_to_a_removed_group_is_unknown() {
     for number in 0..50 {
         let done = world.cluster.store[&key(number)].contains(&b'y');
         match &world.outcomes[&(50 + number)] {
-            Saved::Applied { .. } => assert!(done),
-            Saved::Unknown(_) => {}
-            Saved::Rejected(reason) => panic!("{number}: {reason}"),
+            OwnedOutcome::Applied { .. } => assert!(done),
+            OwnedOutcome::Unknown(_) => {}
+            OwnedOutcome::Rejected(reason) => panic!("{number}: {reason}"),
         }
         let stored = str::from_utf8(&world.cluster.store[&key(number)]).expect("ascii");
         assert!(stored.matches('y').count() <= 1, "{number}: {stored}");
     }
-    let unknown = |outcome: &&Saved| matches!(outcome, Saved::Unknown(_));
+    let unknown = |outcome: &&OwnedOutcome| matches!(outcome, OwnedOutcome::Unknown(_));
     assert!(world.outcomes.values().filter(unknown).count() > 0, "nothing was in doubt");
 }
 
@@ -190,7 +192,7 @@ fn slots_that_left_a_dead_group_are_found() {
         world.submit(ticket, Command::Get { key });
         world.wait(Micros::from_secs(1));
     }
-    assert_eq!(world.outcomes[&50], Saved::Rejected(Rejection::TimedOut));
+    assert_eq!(world.outcomes[&50], OwnedOutcome::Rejected(Rejection::TimedOut));
     assert_eq!(world.applied_result(51).2, b"x");
 }
 

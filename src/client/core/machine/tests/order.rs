@@ -23,7 +23,9 @@ fn check_order(faults: Faults, midway: fn(&mut World)) {
         }
         world.run_until(BATCHES * BATCH_SIZE);
         for (ticket, outcome) in &world.outcomes {
-            let Saved::Applied { number, .. } = outcome else { panic!("seed {seed}: {outcome:?}") };
+            let OwnedOutcome::Applied { number, .. } = outcome else {
+                panic!("seed {seed}: {outcome:?}")
+            };
             assert_eq!(number.cast_unsigned(), ticket % BATCH_SIZE + 1, "seed {seed}, {ticket}");
         }
     }
@@ -54,10 +56,10 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
         world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
     }
     world.run_until(40);
-    let is_unknown = |outcome: &Saved| *outcome == Saved::Unknown(Doubt::Forgotten);
+    let is_unknown = |outcome: &OwnedOutcome| *outcome == OwnedOutcome::Unknown(Doubt::Forgotten);
     assert!(world.outcomes.values().any(is_unknown));
     for (ticket, outcome) in world.outcomes.iter().filter(|(_, outcome)| !is_unknown(outcome)) {
-        let Saved::Applied { number, .. } = outcome else { panic!("{outcome:?}") };
+        let OwnedOutcome::Applied { number, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!(number.cast_unsigned(), ticket + 1);
     }
 }

@@ -171,10 +171,10 @@ fn a_silent_group_does_not_affect_other_groups() {
         }
         world.wait(Micros::from_millis(50));
     }
-    let applied = |ticket: u64| matches!(world.outcomes[&ticket], Saved::Applied { .. });
+    let applied = |ticket: u64| matches!(world.outcomes[&ticket], OwnedOutcome::Applied { .. });
     assert!((2_000..ticket).all(applied), "nobody waits for the silent group");
     for (ticket, _) in (1_000..).zip(&silent) {
-        assert_eq!(world.outcomes[&ticket], Saved::Unknown(Doubt::TimedOut));
+        assert_eq!(world.outcomes[&ticket], OwnedOutcome::Unknown(Doubt::TimedOut));
     }
     assert_eq!(world.core.counters().connections_lost, 0);
     assert_eq!(ready_links(&world), before);

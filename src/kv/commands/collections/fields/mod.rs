@@ -72,7 +72,7 @@ pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             None => REPLY_NO_FIELD,
             Some(HashField { deadline: 0, .. }) => REPLY_NO_TTL,
             Some(HashField { deadline, .. }) => {
-                let base_ms = if is_relative { space.now() } else { -space.wall_offset() };
+                let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
                 let millis =
                     deadline.cast_signed().saturating_sub(base_ms).saturating_add(unit - 1);
                 if is_relative {
@@ -90,7 +90,7 @@ pub(super) fn hgetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let FieldOptions { ttl_change, field_args, .. } = FieldOptions::parse(space, args)?;
     let (ttl_change, rules) = (ttl_change.unwrap_or(TtlChange::Keep), space.rules());
     reply.array(field_args.len());
-    // An oversized reply is a limit error, which rolls back the changes.
+    // TTLs can be changed while replying, because an oversized reply rolls back the whole command.
     edit_ttls(space, args[1], ttl_change, |hash| {
         field_args.iter().try_for_each(|name| {
             reply.maybe_bulk(hash.get(name));
@@ -110,7 +110,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     if !is_allowed {
         return Ok(());
     }
-    space.modify(args[1], Hash, |hash| {
+    space.modify_collection(args[1], Hash, |hash| {
         for [name, value] in pairs {
             match ttl_change {
                 Some(TtlChange::Keep) => hash.put_keep_ttl(name, value),
@@ -125,7 +125,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         Some(TtlChange::ExpireAt(_)) => &[HSET, HEXPIRE],
         // The fields are removed in a second edit, so that `WATCH` and keyspace events see the key created and deleted.
         Some(TtlChange::Expired) => {
-            space.modify(args[1], Hash, |hash| {
+            space.modify_collection(args[1], Hash, |hash| {
                 for [field, _] in pairs {
                     _ = hash.remove(field);
                 }
@@ -150,7 +150,7 @@ fn edit_ttls(
         TtlChange::ExpireAt(_) => &[HEXPIRE],
         TtlChange::Expired => &[HDEL],
     };
-    space.modify(key, Hash, edit)?
+    space.modify_collection(key, Hash, edit)?
 }
 
 /// Applies a TTL change to one field, and returns the field's reply code.
@@ -163,9 +163,9 @@ fn set_field_ttl(hash: &mut Collection<'_>, name: &[u8], lifetime: TtlChange, ru
         TtlChange::Persist if field.deadline == 0 => return REPLY_NO_TTL,
         TtlChange::Persist => hash.set_deadline(name, 0),
         TtlChange::ExpireAt(deadline) if skips_repeats && deadline == field.deadline => {}
-        // Out of work budget: skip the update, as the call will be rolled back. An error here would differ from older
-        // releases'.
-        TtlChange::ExpireAt(_) if meter::is_exhausted() => {}
+        // The instruction limit is exceeded, so skip the update: the call will be rolled back. Failing here instead
+        // would give a different error than older releases.
+        TtlChange::ExpireAt(_) if meter::is_over_limit() => {}
         TtlChange::ExpireAt(deadline) => hash.set_deadline(name, deadline),
         TtlChange::Expired => {
             hash.remove(name);

@@ -40,7 +40,7 @@ pub(super) struct ExpireArgs<'a> {
 #[derive(Default)]
 pub(super) struct FieldOptions<'a> {
     pub(super) ttl_change: Option<TtlChange>,
-    /// Fields, or for `HSETEX` fields and values.
+    /// The arguments that name the hash fields. For `HSETEX`, each field is followed by its value.
     pub(super) field_args: CallArgs<'a>,
     /// Whether the key must exist (Valkey's `XX`) or must not (`NX`).
     pub(super) key_exists: Option<bool>,
@@ -156,8 +156,8 @@ fn parse_time(
         return Err(static_error("ERR invalid expire time, must be >= 0"));
     }
     let deadline = form.to_deadline(number, space);
-    let deadline =
-        deadline.filter(|deadline| deadline.saturating_add(space.wall_offset()) <= EXPIRY_MS_MAX);
+    let deadline = deadline
+        .filter(|deadline| deadline.saturating_add(space.wall_offset_ms()) <= EXPIRY_MS_MAX);
     deadline.ok_or_else(|| invalid_expiry(name))
 }
 

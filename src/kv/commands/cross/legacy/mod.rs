@@ -9,7 +9,8 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::work;
 use crate::planted::{PlantedBug, is_planted};
 
-/// Executes a committed write as cluster version 4 did. In a slot range, a write that exceeds version 3's limits is lost.
+/// Executes a committed write as cluster version 4 did: if the transaction has locked a slot range, a write that
+/// exceeds version 3's limits is silently lost.
 pub(super) fn apply_committed_write(space: &mut Keyspace<'_>, call: Call<'_>) {
     debug_assert!(
         !space.rules().commits_without_limits() || is_planted(PlantedBug::CommitMeetsLimit)
@@ -17,9 +18,9 @@ pub(super) fn apply_committed_write(space: &mut Keyspace<'_>, call: Call<'_>) {
     if space.slot_range.is_none() {
         space.start_work_meter();
     } else if is_planted(PlantedBug::CommitMeetsLimit) {
-        work::start_meter(u64::MAX, &MeterPolicy { elements_max: 2, ..work::LEGACY_POLICY });
+        work::start_meter(u64::MAX, &MeterPolicy { elements_max: 2, ..work::LEGACY_METER_POLICY });
     } else {
-        work::start_meter(u64::MAX, &work::LEGACY_POLICY);
+        work::start_meter(u64::MAX, &work::LEGACY_METER_POLICY);
     }
     let mut reply = space.inner_reply(Vec::new());
     _ = call.run(space, &mut reply);

@@ -1,4 +1,5 @@
-//! Pipeline locks of cluster version 4 (`CLAIM`), which block whole slots except for pipelines on other keys.
+//! Cluster version 4's locks for keeping a cross-group pipeline in order (`CLAIM`). Each blocks a whole slot, except
+//! for pipelines that use other keys.
 
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::slot_lock_name;

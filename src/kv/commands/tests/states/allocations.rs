@@ -8,14 +8,14 @@ use sunstar_base::ClusterVersion;
 use sunstar_generator::{Fixture, GeneratedCommand, KEYS_MAX};
 
 use super::gateway::{CommandForm, Request, Route};
-use super::groups::{self, ResourceLimit, Setup, TestGroups};
+use super::groups::{self, KeySetup, ResourceLimit, TestGroups};
 use super::trial_runs::run_at_gateway;
 use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
 
 const REPEAT_COUNT: usize = 400;
 
 /// Limits with little memory, but enough work to copy the value for each repeat.
-const TIGHT_MEMORY: ResourceLimit =
+const LOW_MEMORY_LIMITS: ResourceLimit =
     ResourceLimit::MemoryAndWork { bytes: 256 << 10, work: 5_000_000 };
 
 /// The allowed peak memory. Replies up to 2 MiB are not counted, and a transaction makes a few copies of them.
@@ -96,7 +96,7 @@ fn populated_groups(request: &Request, version: ClusterVersion, path: CallPath) 
     let is_direct = matches!(path, CallPath::Routed(Route::Direct));
     let mut groups = TestGroups::new(version, !is_direct, false);
     for key in 0..request.key_count() {
-        groups.set_up_key(key, Setup::Populated, request.sample.fixture, false);
+        groups.set_up_key(key, KeySetup::Populated, request.sample.fixture, false);
     }
     groups.advance_clock();
     groups
@@ -108,7 +108,7 @@ fn check_memory_use(request: &Request, version: ClusterVersion, path: CallPath) 
         PrintOnPanic((version, path, &words[..words.len().min(12)], request.sample.fixture));
     let mut groups = populated_groups(request, version, path);
     let before = groups.memory_bytes().cast_signed();
-    groups.resource_limit = Some(TIGHT_MEMORY);
+    groups.resource_limit = Some(LOW_MEMORY_LIMITS);
     let heap = allocation_counter::measure(|| {
         match path {
             CallPath::Routed(route) => _ = request.send(&mut groups, route),

@@ -7,18 +7,18 @@ use sunstar_commands::{Flags, Id};
 use sunstar_generator::KEYS_MAX;
 
 use super::gateway::{CommandForm, Request, Route, send_block_step};
-use super::groups::{KEYS, SLOTS, Setup, TestGroups};
+use super::groups::{KEYS, KeySetup, SLOTS, TestGroups};
 use super::{InjectedFault, Outcome, PrintOnPanic, for_each_command, key_states};
 use crate::WaitNotice;
 
 #[test]
 fn a_waiter_takes_its_element_once_or_leaves_it() {
     for form in [CommandForm::Plain, CommandForm::Once] {
-        for_each_command(form, check_all_states, |row| row.has(Flags::BLOCKING));
+        for_each_command(form, check_all_key_faults, |row| row.has(Flags::BLOCKING));
     }
 }
 
-fn check_all_states(request: &Request, random: &mut Rng) {
+fn check_all_key_faults(request: &Request, random: &mut Rng) {
     if !request.is_blocking() {
         return;
     }
@@ -33,7 +33,7 @@ fn check_all_states(request: &Request, random: &mut Rng) {
 
 /// Creates groups with empty keys. For `XREADGROUP`, creates the group and consumer, which a cancelled wait would leave.
 fn set_up_groups(request: &Request) -> TestGroups {
-    let mut groups = request.set_up_groups(Route::Direct, [Setup::Absent; KEYS_MAX]);
+    let mut groups = request.set_up_groups(Route::Direct, [KeySetup::Absent; KEYS_MAX]);
     if let (Id::XREADGROUP, [_, _, group, consumer, ..]) =
         (request.sample.command.id, &request.sample.words[..])
     {
@@ -80,7 +80,7 @@ fn check(request: &Request, key: usize, fault: InjectedFault, is_early: bool, st
         let found = request.send(&mut undisturbed, Route::Direct).unwrap();
         assert_eq!(found, b"_\r\n", "it waits although there is an element");
     }
-    // A wait that ends with an error has taken nothing, like one that is cancelled.
+    // A blocking command that fails or is cancelled has popped no element.
     let has_taken = !matches!(reply[0], b'-' | b'+');
     let expected =
         if has_taken { &request.send(&mut undisturbed, Route::Direct).unwrap() } else { &reply };

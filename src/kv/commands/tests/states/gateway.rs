@@ -10,8 +10,8 @@ use sunstar_commands::{Command, Flags, ScriptMode};
 use sunstar_generator::{GeneratedCommand, KEYS_MAX};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
-use super::groups::{KEYS, SLOTS, START_MS, Setup, TestGroups};
-use super::{KeyStates, uses_keyspace};
+use super::groups::{KEYS, KeySetup, SLOTS, START_MS, TestGroups};
+use super::{KeyStates, is_keyspace_wide};
 use crate::WaitNotice;
 
 /// The nonce of the gateway's own transactions and pipeline locks.
@@ -24,7 +24,7 @@ const ROUNDS_MAX: usize = 12;
 /// reveals repeated or partial execution.
 const COUNTER_KEY: &str = "{b}witness";
 
-const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
+const WRAPPER_SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
     for _ = 1, TIMES do reply = redis.pcall(unpack(ARGV)) end
     redis.call('incr', KEYS[1]) return {1, reply, 2}";
 
@@ -65,7 +65,7 @@ impl CommandForm {
         if self == Self::Script {
             return row.container().in_scripts != ScriptMode::NotAllowed;
         }
-        !row.keys.is_empty() || uses_keyspace(row)
+        !row.keys.is_empty() || is_keyspace_wide(row)
     }
 }
 
@@ -83,13 +83,13 @@ impl Request {
 
     /// Returns the number of keys to create for the request.
     pub(super) fn key_count(&self) -> usize {
-        if uses_keyspace(self.sample.command) { KEYS_MAX } else { self.sample.key_count.max(1) }
+        if is_keyspace_wide(self.sample.command) { KEYS_MAX } else { self.sample.key_count.max(1) }
     }
 
     /// Returns all routes that apply to the request, with `Route::Direct` first.
     pub(super) fn routes(&self) -> Vec<Route> {
         let mut routes = vec![Route::Direct, Route::Local, Route::SlotRanges];
-        if !uses_keyspace(self.sample.command) {
+        if !is_keyspace_wide(self.sample.command) {
             let count = self.key_count();
             routes.push(Route::CrossGroup(KEYS_MAX));
             routes.extend((count == 1).then_some(Route::PipelineLock));
@@ -99,11 +99,11 @@ impl Request {
     }
 
     pub(super) fn set_up_groups(&self, route: Route, setups: KeyStates) -> TestGroups {
-        let uses_all = uses_keyspace(self.sample.command);
+        let uses_all = is_keyspace_wide(self.sample.command);
         let mut groups = TestGroups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
         for (key, &setup) in setups[..self.key_count()].iter().enumerate() {
             groups.set_up_key(key, setup, self.sample.fixture, self.has_ttls);
-            if self.watches_keys && setup != Setup::Expired {
+            if self.watches_keys && setup != KeySetup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
                 let token = str::from_utf8(&reply).unwrap().lines().last().unwrap();
                 groups.watched_keys.extend([KEYS[key].into(), token.into()]);
@@ -137,7 +137,8 @@ impl Request {
             Route::Direct if self.form == CommandForm::Plain && command.is_read() => {
                 groups.read(slot, &call)
             }
-            // A multi-key `ONCE` must use `LOCAL` instead, or it would cache the error for an unserved slot.
+            // A multi-key `ONCE` must take the `Route::Local` path, or it would cache the error for a slot of another
+            // group.
             Route::Direct if self.form != CommandForm::Once || self.key_count() == 1 => {
                 groups.write(slot, &call)
             }
@@ -158,7 +159,7 @@ impl Request {
             Route::CrossGroup(_) => run_transaction(groups, slot, None, &call),
             Route::SlotRanges => {
                 let next_slots = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
-                let range_starts = next_slots.filter(|_| !uses_keyspace(command)).chain(*SLOTS);
+                let range_starts = next_slots.filter(|_| !is_keyspace_wide(command)).chain(*SLOTS);
                 run_transaction(groups, slot, Some(&SlotRanges::new(range_starts, slot)), &call)
             }
         }
@@ -174,7 +175,7 @@ impl Request {
     /// Encodes the request as a call to the slot of key number `primary`.
     pub(super) fn encode_call(&self, groups: &TestGroups, primary: usize) -> Vec<u8> {
         let GeneratedCommand { command, ref words, key_count, .. } = self.sample;
-        let head = call_of(uses_keyspace(command).then_some("KEYSPACE"));
+        let head = call_of(is_keyspace_wide(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
         let parts = match self.form {
             CommandForm::Plain => vec![own],
@@ -189,7 +190,7 @@ impl Request {
                     "",
                     "",
                     "",
-                    &SCRIPT.replace("TIMES", &self.repeat_count.to_string()),
+                    &WRAPPER_SCRIPT.replace("TIMES", &self.repeat_count.to_string()),
                 ]),
                 call_of([&(1 + key_count).to_string(), COUNTER_KEY]),
                 call_of(&KEYS[..key_count]),

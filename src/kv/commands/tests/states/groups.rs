@@ -31,7 +31,7 @@ const RIVAL: u64 = 1;
 
 /// The initial state of a key in a test case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Setup {
+pub(super) enum KeySetup {
     Populated,
     Absent,
     /// The key has expired but is not removed yet.
@@ -64,7 +64,7 @@ pub(super) enum ResourceLimit {
     FullWithoutReserve,
     /// The bytes that each log entry may add before its call is deferred.
     EntryGrowthBytes(u64),
-    Work(u64),
+    Instructions(u64),
     ReplyBytes(usize),
     StringBytes(usize),
     /// A limit of `bytes` on both state growth and temporary memory, and of `work` on instructions.
@@ -104,7 +104,7 @@ impl ResourceLimit {
             Self::FullMemory,
             Self::FullWithoutReserve,
             Self::EntryGrowthBytes(random.u64(..600)),
-            Self::Work(random.u64(40..80) << random.u8(..7)),
+            Self::Instructions(random.u64(40..80) << random.u8(..7)),
             Self::ReplyBytes(random.usize(8..16) << random.u8(..4)),
             Self::StringBytes(random.usize(1..4)),
         ]
@@ -126,12 +126,18 @@ impl TestGroups {
         Self { machines, now_ms: START_MS, ..Self::default() }
     }
 
-    pub(super) fn set_up_key(&mut self, key: usize, setup: Setup, content: Fixture, expires: bool) {
+    pub(super) fn set_up_key(
+        &mut self,
+        key: usize,
+        setup: KeySetup,
+        content: Fixture,
+        expires: bool,
+    ) {
         let (content, ttl_ms) = match setup {
-            Setup::Absent => return,
-            Setup::Expired => (content, Some("1")),
-            Setup::Populated => (content, expires.then_some("3600000")),
-            Setup::OtherType => (content.of_other_type(), None),
+            KeySetup::Absent => return,
+            KeySetup::Expired => (content, Some("1")),
+            KeySetup::Populated => (content, expires.then_some("3600000")),
+            KeySetup::OtherType => (content.of_other_type(), None),
         };
         let commands = content.setup_commands(KEYS[key], key).into_iter().map(call_of);
         for call in commands.chain(ttl_ms.map(|it| call_of(["PEXPIRE", KEYS[key], it]))) {
@@ -139,7 +145,7 @@ impl TestGroups {
         }
     }
 
-    /// Advances the clock, so that keys in the state [`Setup::Expired`] expire.
+    /// Advances the clock, so that keys in the state [`KeySetup::Expired`] expire.
     pub(super) const fn advance_clock(&mut self) {
         self.now_ms = START_MS + 2;
     }
@@ -199,7 +205,7 @@ impl TestGroups {
         let machine = self.begin_entry(slot);
         let sequence = Sequence(machine.applied().0.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
-        batch.set_staging_owner(Some(Owner::default()));
+        batch.set_chunk_owner(Some(Owner::default()));
         if let Some(ResourceLimit::StringBytes(bytes)) = limit {
             batch.limit_string_length(bytes);
         }
@@ -209,7 +215,8 @@ impl TestGroups {
 
     /// Runs a call as a read, outside the log.
     pub(super) fn read(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
-        let answer = self.begin_entry(slot).call_with_owner(Some(Owner::default()), slot, call);
+        let answer =
+            self.begin_entry(slot).call_with_chunk_owner(Some(Owner::default()), slot, call);
         answer.ok().filter(|(status, _)| *status == Status::Ok).map(|(_, reply)| reply)
     }
 
@@ -256,7 +263,7 @@ impl TestGroups {
     }
 
     /// Returns the existing keys among `KEYS`, from which test commands take their keys.
-    pub(super) fn named_keys(&self) -> ValuesByKey {
+    pub(super) fn existing_test_keys(&self) -> ValuesByKey {
         self.keys().into_iter().filter(|((name, _), _)| KEYS.contains(&name.as_str())).collect()
     }
 
@@ -266,7 +273,7 @@ impl TestGroups {
             let tables = self.machine(slot).tables();
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
             assert_eq!(hashes.fold(0, u64::wrapping_add), tables.slot_content_hash(slot));
-            assert!(tables.serves(slot) && !tables.has_locks(), "slot {slot}");
+            assert!(tables.serves_slot(slot) && !tables.has_locks(), "slot {slot}");
             assert!(unfinished_txns(tables).next().is_none(), "slot {slot}");
         }
     }
@@ -280,7 +287,7 @@ impl TestGroups {
     fn reimport_slot(&mut self, slot: Slot) {
         let machine = self.begin_entry(slot);
         let freeze = machine.freeze_slot(slot).unwrap();
-        let export = machine.export(slot).unwrap();
+        let export = machine.export_slot(slot).unwrap();
         machine.drop_slot(slot, freeze).unwrap();
         let round = export.all_chunks(machine.begin_import(slot).unwrap());
         machine.import_all(round, 1_000);
@@ -296,17 +303,17 @@ impl TestGroups {
         match self.resource_limit {
             Some(ResourceLimit::FullMemory) => machine.set_limit(full),
             Some(ResourceLimit::FullWithoutReserve) => {
-                (limits.reserve_bytes_min, limits.journal_max) = (0, 0);
+                (limits.memory_reserve_min, limits.undo_bytes_max) = (0, 0);
                 machine.set_limit(full);
             }
             Some(ResourceLimit::EntryGrowthBytes(bytes)) => {
-                limits.reserve_bytes_min = 0;
+                limits.memory_reserve_min = 0;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: false });
             }
-            Some(ResourceLimit::Work(instructions)) => limits.work_max = instructions,
+            Some(ResourceLimit::Instructions(instructions)) => limits.work_max = instructions,
             Some(ResourceLimit::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
             Some(ResourceLimit::MemoryAndWork { bytes, work }) => {
-                (limits.journal_max, limits.work_max) = (bytes, work);
+                (limits.undo_bytes_max, limits.work_max) = (bytes, work);
                 // These tests do not fetch chunked replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
                 machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: true });

@@ -28,7 +28,7 @@ pub(super) fn run_at_gateway(groups: &mut TestGroups, call: Vec<u8>) -> Option<V
 
 /// Like [`run_at_gateway`], but first lets two groups try to execute the call themselves. The primary slot is the last
 /// of `SLOTS`, which the call does not use. `is_colocated`: the call's keys are in the primary's group.
-pub(super) fn run_delegated(
+pub(super) fn run_in_groups_first(
     groups: &mut TestGroups,
     call: Vec<u8>,
     is_colocated: bool,
@@ -127,6 +127,6 @@ impl Host<Vec<u8>> for Gateway {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
-        self.trial_run.as_mut().map(|it| it.release(has_committed)).unwrap_or_default()
+        self.trial_run.as_mut().map(|it| it.release_key_copies(has_committed)).unwrap_or_default()
     }
 }

@@ -146,7 +146,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn is_ready(&self) -> bool {
+    fn has_all_versions(&self) -> bool {
         self.keys.iter().all(|(_, token)| token.is_some())
     }
 
@@ -228,7 +228,7 @@ impl WatchSimulation {
                 continue;
             }
             let at = self.rng.usize(..self.watchers.len());
-            if !self.watchers[at].is_ready() {
+            if !self.watchers[at].has_all_versions() {
                 self.watch_missing_keys(at);
             } else if self.rng.u8(..4) == 0 {
                 self.exec(at);
@@ -309,9 +309,9 @@ impl WatchSimulation {
         let (source, target) = if self.owner_group == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
         let import_id = target.machine.begin_import(test_slot()).expect("absent");
-        let first = source.machine.export(test_slot()).expect("served");
+        let first = source.machine.export_slot(test_slot()).expect("served");
         let mut chunks = first.all_chunks(import_id);
-        target.machine.import_in_entries(&mut chunks, 50);
+        target.machine.import_chunk_per_entry(&mut chunks, 50);
         // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
@@ -321,9 +321,9 @@ impl WatchSimulation {
             self.watchers.iter_mut().for_each(|watcher| watcher.record_changes(&touched));
         }
         let frozen = source.machine.freeze_slot(test_slot()).expect("served");
-        let last = source.machine.export(test_slot()).expect("frozen");
+        let last = source.machine.export_slot(test_slot()).expect("frozen");
         let mut chunks = last.changes_since(&first, import_id, chunks.sequence());
-        target.machine.import_in_entries(&mut chunks, 50);
+        target.machine.import_chunk_per_entry(&mut chunks, 50);
         target.begin_entry(self.now);
         target.machine.serve_slot(test_slot(), import_id).expect("it has arrived");
         source.machine.drop_slot(test_slot(), frozen).expect("frozen");
@@ -339,14 +339,14 @@ fn transactions_fail_when_those_of_redis_do() {
         (0..300).for_each(|_| simulation.step());
         simulation.groups[simulation.owner_group].begin_entry(simulation.now);
         while let Some(last) = simulation.watchers.len().checked_sub(1) {
-            if simulation.watchers[last].is_ready() {
+            if simulation.watchers[last].has_all_versions() {
                 simulation.exec(last);
             } else {
                 simulation.watch_missing_keys(last);
             }
         }
         let machine = &simulation.groups[simulation.owner_group].machine;
-        assert_eq!(machine.tables().transient_count(), 0, "seed {seed}");
+        assert_eq!(machine.tables().transient_record_count(), 0, "seed {seed}");
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
         totals.iter_mut().zip(simulation.outcome_counts).for_each(|(all, own)| *all += own);
     }
@@ -363,7 +363,7 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
         let tokens = parse_tokens(&group.call(&["WATCH", "{t}a"]));
         tokens.into_iter().next().flatten().expect("a sign")
     };
-    let marks = |group: &TestGroup| group.machine.tables().transient_count();
+    let marks = |group: &TestGroup| group.machine.tables().transient_record_count();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
     let counts = (group.machine.key_count(), group.machine.once_record_count());
@@ -396,7 +396,7 @@ fn a_read_goes_by_a_new_version_before_the_next_entry() {
     use sunstar_base::ClusterVersion;
     let mut machine = Machine::with_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
     machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
-    machine.raise_version(ClusterVersion::SECOND);
+    machine.raise_cluster_version(ClusterVersion::SECOND);
     let (_, reply) = machine.call(test_slot(), &call_of(["VERSION", "{t}a"])).expect("served");
     assert_eq!(reply, b"*1\r\n_\r\n", "an absent key has no sign until it is marked");
 }

@@ -19,18 +19,19 @@ fn in_directory_with_timeout(test: impl AsyncFnOnce(&Path)) {
 }
 
 async fn open_fillable_storage(path: &Path) -> DiskStorage {
-    let check_space = |path: &Path| {
+    let space_check_hook = |path: &Path| {
         let is_full = path.join(DISK_FULL_FLAG_FILE).exists();
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     };
-    let options = Options { check_space, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
+    let options =
+        Options { space_check_hook, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
     DiskStorage::open_with(path, NODE, options).await.expect("the storage opens")
 }
 
 /// Returns a storage that has just begun the second of its two segments, and its records.
 async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
     let storage = open_fillable_storage(path).await;
-    // Restart to get exactly one spare. A running log creates one or two, depending on the disk's speed.
+    // Restart to get exactly one spare segment. A running log creates one or two, depending on the disk's speed.
     fs::write(path.join(DISK_FULL_FLAG_FILE), "").expect("a file");
     write(&storage, GROUP, [RESET_RECORD]).await;
     close_storage(storage).await;

@@ -118,7 +118,7 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
 #[test]
 fn removed_logs_do_not_accumulate_in_preambles() {
     in_directory(async |path| {
-        // A segment's preamble has room for fewer than 800 logs.
+        // Create more logs than fit in a segment's first batch, which repeats each log's state (fewer than 800 fit).
         for life in 0..2 {
             let storage = open_storage(path).await;
             for round in life * 15..(life + 1) * 15 {
@@ -176,7 +176,7 @@ fn an_idle_log_writes_its_closing_batch() {
     let path = directory.path().join("segment-0.log");
     run(async {
         // Disable direct I/O, because the test reads the file concurrently through the page cache.
-        let options = Options { idle_delay: POLL_INTERVAL, is_direct: false, ..SMALL_OPTIONS };
+        let options = Options { idle_delay: POLL_INTERVAL, use_direct_io: false, ..SMALL_OPTIONS };
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, GROUP, [RESET_RECORD, entry(1, 1, 3_000)]).await;
         while batch_offsets(&fs::read(&path).unwrap()).len() < 3 {
@@ -220,9 +220,9 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
 #[test]
 fn the_segment_is_open_for_durable_writes() {
     let directory = temp_dir();
-    for is_direct in [true, false] {
+    for use_direct_io in [true, false] {
         run(async {
-            let options = Options { is_direct, ..SMALL_OPTIONS };
+            let options = Options { use_direct_io, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
             write(&storage, GROUP, [RESET_RECORD]).await;
             let segment = directory.path().join("segment-0.log");

@@ -28,8 +28,8 @@ const SMALL_OPTIONS: Options = Options {
     segment_bytes: 64 << 10,
     idle_delay: LONG_TIMEOUT,
     lock_timeout: LONG_TIMEOUT,
-    is_direct: true,
-    check_space: |_| Ok(()),
+    use_direct_io: true,
+    space_check_hook: |_| Ok(()),
 };
 
 /// The files of a directory, by name.

@@ -14,7 +14,7 @@ struct Model {
     term: u64,
     snapshot_index: u64,
     last_index: u64,
-    /// Whether the trim has been repeated since the last start.
+    /// Whether the log's last `Record::Trim` has been written again since the storage was last opened.
     has_repeated_trim: bool,
 }
 
@@ -132,7 +132,7 @@ fn stored_logs_match_the_model() {
 
 #[test]
 fn logs_match_the_model_without_direct_io() {
-    run(run_writes(temp_dir().path(), 2, Options { is_direct: false, ..SMALL_OPTIONS }));
+    run(run_writes(temp_dir().path(), 2, Options { use_direct_io: false, ..SMALL_OPTIONS }));
 }
 
 /// Syncs are free on tmpfs, so this test runs most of the seeds.

@@ -12,11 +12,11 @@ const APPLY_BYTES_PER_TURN: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct ApplyState {
     /// The event-loop turn that `budget_bytes` belongs to. A group may advance several times in one turn.
-    pub turn: u64,
+    pub budget_turn: u64,
     /// The bytes that may still be applied in this event-loop turn. At 0, ready entries wait for the next turn.
     pub budget_bytes: usize,
     /// Whether the previous event-loop turn used up its budget for applying entries.
-    pub was_exhausted: bool,
+    pub exhausted_budget: bool,
     pub partial_entry: Option<PartialEntry>,
 }
 
@@ -25,21 +25,22 @@ pub(crate) struct PartialEntry {
     pub payload: Bytes,
     /// The size of the unexecuted commands at the end of the payload.
     pub remaining_bytes: usize,
-    pub time: WallTime,
+    pub log_time: WallTime,
     pub replies: std::vec::IntoIter<PendingReply>,
 }
 
 impl ApplyState {
     pub(crate) fn begin_turn(&mut self, context: &Context) {
-        if self.turn != context.turn {
-            (self.turn, self.was_exhausted, self.budget_bytes) =
-                (context.turn, self.budget_bytes == 0, APPLY_BYTES_PER_TURN);
+        if self.budget_turn != context.turn_count {
+            (self.budget_turn, self.exhausted_budget, self.budget_bytes) =
+                (context.turn_count, self.budget_bytes == 0, APPLY_BYTES_PER_TURN);
         }
     }
 
-    /// Yields so that `enqueue` callers run before their commands execute. Never twice in a row, to avoid starvation.
+    /// Pauses applying for this event-loop turn, so that callers answered early (`enqueue`) resume before their
+    /// commands execute. Never twice in a row, to avoid starvation.
     pub(crate) fn yield_to_callers(&mut self) {
-        if !self.was_exhausted {
+        if !self.exhausted_budget {
             self.budget_bytes = 0;
         }
     }
@@ -56,7 +57,7 @@ impl ApplyState {
     /// Abandons a partly applied entry and answers its callers, on shutdown or when a snapshot replaces the state.
     pub(crate) fn abandon_entry(&mut self, reason: &Reason) {
         for mut reply in self.partial_entry.take().into_iter().flat_map(|partial| partial.replies) {
-            reply.answer_ordered();
+            reply.answer_order_waiter();
             reply.fail(Error::Unknown(reason.clone()));
         }
     }

@@ -6,31 +6,31 @@ use crate::api::error::{Error, Reason};
 use crate::protocol::calls::Callback;
 use crate::protocol::context::Context;
 use crate::protocol::frame::GroupInfo;
-use crate::protocol::roster::Change;
+use crate::protocol::roster::MembershipChange;
 
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they change independently")]
 pub(crate) struct MembershipState {
     /// Whether every lane has exactly the requested members, so that no reconfiguration check is needed.
-    pub is_settled: bool,
+    pub has_converged: bool,
     /// Another member's description of the group, kept while it is at least as new as the local membership.
-    pub peer_view: Option<GroupInfo>,
+    pub peer_group_info: Option<GroupInfo>,
     /// Whether the local membership has ever listed this host. A joiner replays memberships from before it joined.
-    pub was_listed: bool,
+    pub was_ever_member: bool,
     pub is_removed: bool,
     /// Whether a request has failed in a way that suggests this server was removed from the group without being notified.
     pub suspects_removal: bool,
     /// The earliest time to ask other members for the membership again.
     pub next_query_at: Time,
     /// The earliest time to send the membership to a non-member again.
-    pub next_notify_at: Time,
+    pub notify_ex_member_at: Time,
     pub waiters: Vec<ChangeWaiter>,
 }
 
 /// A caller whose membership or leader change is applied, but not yet in effect in the lanes.
 pub(crate) struct ChangeWaiter {
-    pub change: Change,
-    /// The first membership generation that includes the change.
+    pub change: MembershipChange,
+    /// The first membership version that includes the change that the caller waits for.
     pub generation: u64,
     /// The timeout of a leader change. Membership changes have none, because new members may take hours to catch up.
     pub deadline: Time,
@@ -40,14 +40,14 @@ pub(crate) struct ChangeWaiter {
 impl MembershipState {
     pub(crate) fn new(context: &Context) -> Self {
         Self {
-            next_query_at: context.after_timeouts(1),
-            next_notify_at: context.now,
+            next_query_at: context.after_election_timeouts(1),
+            notify_ex_member_at: context.now,
             ..Self::default()
         }
     }
 
     pub(crate) fn request_recheck(&mut self) {
-        self.is_settled = false;
+        self.has_converged = false;
     }
 
     pub(crate) fn suspect_removal(&mut self) {
@@ -60,7 +60,7 @@ impl MembershipState {
 
     /// Whether another member has reported that the latest membership change is complete.
     pub(crate) fn peer_saw_convergence(&self) -> bool {
-        self.peer_view.as_ref().is_some_and(|info| info.has_converged)
+        self.peer_group_info.as_ref().is_some_and(|info| info.has_converged)
     }
 
     pub(crate) fn fail_waiters(self, reason: &Reason) {

@@ -1,4 +1,4 @@
-//! A replica's stored snapshot, and the work on the next one.
+//! The state of a replica's snapshots: the stored one, and the progress of taking or fetching the next.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +18,11 @@ const SNAPSHOT_GAP_BYTES_MIN: u64 = 16 << 10;
 const LOG_OVERRUN_BYTES: u64 = 64 << 20;
 
 pub(crate) struct SnapshotState {
-    pub stored: StoredSnapshot,
-    pub writing: WriteState,
+    pub stored_snapshot: StoredSnapshot,
+    pub write_state: SnapshotWriteState,
     /// The followers that fetch a snapshot from here.
     pub outgoing: BTreeMap<NodeId, OutgoingSnapshot>,
-    pub lagging: BTreeMap<NodeId, LaggingMember>,
+    pub lagging_members: BTreeMap<NodeId, LaggingMember>,
     /// Bytes of the entries applied since the last snapshot began.
     pub log_bytes: u64,
     /// Whether the stored snapshot could not be read. A new snapshot of the intact in-memory state repairs that.
@@ -31,10 +31,10 @@ pub(crate) struct SnapshotState {
     pub idle_sync_at: Time,
     /// The end of the backoff after a failed snapshot. Explicit requests ignore it.
     pub retry_at: Time,
-    /// The pending snapshot requests, each with the merged index that the snapshot must cover.
+    /// The pending snapshot requests, each with the index (counted over all lanes) that the snapshot must cover.
     pub waiters: Vec<(Index, Callback<()>)>,
-    /// The exports that have not begun.
-    pub exports: Vec<ExportRequest>,
+    /// The requests to export the group's state whose jobs have not started yet.
+    pub pending_exports: Vec<ExportRequest>,
     pub counts: SnapshotCounts,
 }
 
@@ -46,41 +46,41 @@ pub(crate) struct SnapshotCounts {
     pub failed: u64,
 }
 
-pub(crate) enum WriteState {
+pub(crate) enum SnapshotWriteState {
     Idle,
     /// A local snapshot is being saved, which covers this many bytes of log.
     Saving(u64),
     Fetching(IncomingSnapshot),
     /// A snapshot fetch was cancelled, but its background job is still running.
-    Abandoned,
+    FetchCancelled,
 }
 
 impl SnapshotState {
-    pub(crate) fn new(stored: StoredSnapshot) -> Self {
+    pub(crate) fn new(stored_snapshot: StoredSnapshot) -> Self {
         Self {
-            stored,
-            writing: WriteState::Idle,
+            stored_snapshot,
+            write_state: SnapshotWriteState::Idle,
             outgoing: BTreeMap::new(),
-            lagging: BTreeMap::new(),
+            lagging_members: BTreeMap::new(),
             log_bytes: 0,
             is_unreadable: false,
             idle_sync_at: NEVER,
             retry_at: Time(0),
             waiters: Vec::new(),
-            exports: Vec::new(),
+            pending_exports: Vec::new(),
             counts: SnapshotCounts::default(),
         }
     }
 
-    pub(crate) fn count_applied(&mut self, bytes: usize) {
+    pub(crate) fn add_applied_bytes(&mut self, bytes: usize) {
         self.log_bytes += bytes as u64;
     }
 
     /// Whether a snapshot is due. The log must reach the last snapshot's size, which bounds write amplification.
     pub(crate) fn is_due(&self, context: &Context) -> bool {
-        let threshold = log_bytes_per_group(context).max(self.stored.bytes);
-        // Only a snapshot frees the log on a full disk.
-        let least = if context.journal.is_full() {
+        let threshold = log_bytes_per_group(context).max(self.stored_snapshot.bytes);
+        // Lower the threshold on a full disk, because only a snapshot can free log space.
+        let least = if context.journal.is_disk_full() {
             threshold.min(SNAPSHOT_GAP_BYTES_MIN)
         } else {
             threshold
@@ -95,19 +95,19 @@ impl SnapshotState {
     }
 
     pub(crate) fn deadline(&self, context: &Context) -> Time {
-        let own = match &self.writing {
-            WriteState::Idle if self.is_due(context) => self.retry_at,
-            WriteState::Idle => self.idle_sync_at,
-            WriteState::Fetching(fetching) => fetching.deadline(),
+        let own = match &self.write_state {
+            SnapshotWriteState::Idle if self.is_due(context) => self.retry_at,
+            SnapshotWriteState::Idle => self.idle_sync_at,
+            SnapshotWriteState::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
-        let checks = self.lagging.values().map(|member| member.check_at);
+        let checks = self.lagging_members.values().map(|member| member.next_lag_check_at);
         self.outgoing.values().map(OutgoingSnapshot::deadline).chain(checks).fold(own, Time::min)
     }
 
     pub(crate) fn close(mut self, reason: &Reason) {
         self.fail_waiters(reason);
-        for export in self.exports {
+        for export in self.pending_exports {
             (export.done)(Err(Error::Rejected(reason.clone())));
         }
     }

@@ -11,9 +11,9 @@ use crate::parts::Spill;
 #[derive(Default)]
 pub(crate) struct SpilledEntries {
     /// The spilled ranges of entries, oldest first.
-    pub stored: VecDeque<(SpilledRange, Rc<dyn Spill>)>,
-    /// The entries that a job is spilling. They are still in memory.
-    pub writing: Option<SpilledRange>,
+    pub stored_ranges: VecDeque<(SpilledRange, Rc<dyn Spill>)>,
+    /// The entries that a background job is moving to disk. They are still in memory.
+    pub range_in_flight: Option<SpilledRange>,
 }
 
 /// A range of entries moved out of memory. They are already applied, so no later leader can replace them.
@@ -24,11 +24,11 @@ pub(crate) struct SpilledRange {
 
 impl SpilledEntries {
     pub(crate) fn bytes(&self) -> u64 {
-        self.stored.iter().map(|(run, _)| run.bytes).sum()
+        self.stored_ranges.iter().map(|(run, _)| run.bytes).sum()
     }
 
     /// Returns the first spilled index, or `u64::MAX` if nothing is spilled.
     pub(crate) fn first_index(&self) -> Index {
-        self.stored.front().map_or(Index(u64::MAX), |(run, _)| *run.indexes.start())
+        self.stored_ranges.front().map_or(Index(u64::MAX), |(run, _)| *run.indexes.start())
     }
 }

@@ -12,26 +12,26 @@ pub(crate) struct IncomingSnapshot {
     pub from: NodeId,
     pub transfer_id: u64,
     /// The sequence number of the next chunk.
-    pub sequence: u64,
+    pub next_chunk: u64,
     pub is_complete: bool,
-    /// The snapshot's index in the merged order: from the offer, and then from the header.
+    /// The snapshot's last index, counted over all lanes. Taken from the leader's offer until the header arrives.
     pub merged_index: Index,
-    /// The pipe to the receiving job, which starts once the header has arrived.
-    pub pipe: Option<Pipe>,
+    /// The queue of chunks for the job that stores the snapshot. The job starts once the header has arrived.
+    pub chunk_pipe: Option<Pipe>,
     /// When the outstanding chunk was first requested or last reported pending. `None` without a request.
     pub silent_since: Option<Time>,
     /// When the outstanding chunk request is retried.
     pub retry_at: Time,
-    /// When progress is next reported to the leaders.
-    pub report_at: Time,
+    /// When to next report the snapshot download's progress to the lanes' leaders, so that they keep their logs.
+    pub next_report_at: Time,
 }
 
 pub(crate) struct OutgoingSnapshot {
     pub transfer_id: u64,
-    /// The merge position of the snapshot being sent, or of an older snapshot.
-    pub merge_position: Cut,
-    pub pipe: Pipe,
-    /// The pipe end for the job that reads the snapshot. `None` once that job has started.
+    /// Each lane's last entry covered by the snapshot being sent, or by an older snapshot.
+    pub lane_positions: Cut,
+    pub chunk_pipe: Pipe,
+    /// The sending end of the chunk queue, for the job that reads the snapshot. `None` once that job has started.
     pub job_pipe: Option<Pipe>,
     /// The number of chunks sent. The last one is kept for retransmission.
     pub chunks_sent: u64,
@@ -44,14 +44,14 @@ pub(crate) struct OutgoingSnapshot {
 pub(crate) struct LaggingMember {
     /// The number of snapshot chunks that the member has fetched.
     pub fetched_chunks: u64,
-    pub check_at: Time,
+    pub next_lag_check_at: Time,
     /// The number of entries that the member lacked at the last check.
-    pub lag: u64,
+    pub lag_entries: u64,
 }
 
 impl IncomingSnapshot {
     pub(crate) fn deadline(&self) -> Time {
-        self.silent_since.map_or(self.report_at, |_| self.retry_at.min(self.report_at))
+        self.silent_since.map_or(self.next_report_at, |_| self.retry_at.min(self.next_report_at))
     }
 }
 

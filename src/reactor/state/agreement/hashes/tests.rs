@@ -107,7 +107,7 @@ fn a_quarantined_member_does_not_count() {
 fn a_hash_request_is_retried_and_then_abandoned() {
     let mut checker = with_open_request();
     record_hashes(&mut checker, &[(1, Some(7)), (2, Some(7))]);
-    for _ in 1..ROUNDS_MAX {
+    for _ in 1..REQUEST_SENDS_MAX {
         let later = INDEX.next();
         assert_eq!(checker.poll(TERM, later, &FOLLOWERS), Some((INDEX, vec![NodeId(3)])));
     }
@@ -130,13 +130,13 @@ fn answers_for_another_index_are_ignored() {
 fn a_hash_is_recorded_only_at_the_requested_index() {
     let mut checker = StateHashes::default();
     assert_eq!(checker.request_hash(INDEX, (Index(38), 5)), None);
-    assert!(!checker.is_wanted(Index(39)) && checker.is_wanted(INDEX));
-    checker.record(INDEX, 6);
-    assert_eq!((checker.recorded_at(INDEX), checker.is_wanted(INDEX)), (Some(6), false));
+    assert!(!checker.needs_hash_at(Index(39)) && checker.needs_hash_at(INDEX));
+    checker.record_own_hash(INDEX, 6);
+    assert_eq!((checker.hash_at(INDEX), checker.needs_hash_at(INDEX)), (Some(6), false));
     assert_eq!(checker.request_hash(INDEX, (Index(45), 9)), Some(6), "asked again");
     assert_eq!(checker.request_hash(Index(44), (Index(45), 9)), None, "too late to say");
-    assert!(!checker.is_wanted(Index(44)));
+    assert!(!checker.needs_hash_at(Index(44)));
     assert_eq!(checker.request_hash(Index(45), (Index(45), 9)), Some(9));
     checker.reset();
-    assert_eq!(checker.recorded_at(Index(45)), None);
+    assert_eq!(checker.hash_at(Index(45)), None);
 }

@@ -18,7 +18,7 @@ use sunstar_wire::movement::Order;
 
 use super::{CommandExecutor, ReplyContext, SlotLocator, redirect_target};
 use crate::convert;
-use crate::messages::requests::{Origin, Waiter};
+use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::state::clients::blocked_clients::{self, SUSPEND_SESSION};
 use crate::state::clients::replies::Replies;
 use crate::state::current_entry::{self, ApplyGuard};
@@ -31,19 +31,17 @@ const QUICK_BATCH_COMMANDS_MAX: usize = 32;
 
 /// The state needed to resume an entry while one of its frames is suspended.
 pub(crate) struct SuspendedEntry {
-    frame: FramePosition,
+    frame_position: FramePosition,
     task: SuspendedTask<BatchResult>,
-    /// The command in which the task is suspended. Kept here because other groups' entries use the
-    /// thread meanwhile.
-    position: Option<u32>,
+    /// The suspended command's position in the entry. Saved here because the thread applies other entries meanwhile.
+    command_position: Option<u32>,
 }
 
 /// An entry that is being applied, and the clients that await its answers here.
 #[derive(Clone, Copy)]
 pub(crate) struct EntryContext<'a> {
     pub entry: &'a raft::Entry,
-    /// The client of each frame in the entry. Empty on all replicas but the one that took the
-    /// frames.
+    /// The waiting client of each request frame in the entry. Empty except on the replica that received the requests.
     pub waiters: &'a [Waiter],
     pub context: ReplyContext,
 }
@@ -52,7 +50,7 @@ pub(crate) struct EntryContext<'a> {
 struct FramePosition {
     /// The bytes of the entry before the frame.
     offset: usize,
-    /// Clients' frames in the entry before this one.
+    /// The zero-based position of this frame among the client request frames in the log entry.
     ordinal: u32,
     /// Commands in the entry before the frame's first.
     commands_before: u32,
@@ -63,14 +61,14 @@ struct BatchResult {
     result: Result<(), SessionError>,
     /// The commands' answers; empty if no client awaits them here.
     answers: Vec<kv::Answer>,
-    /// How many answers the session had stored from an earlier attempt.
+    /// The number of retried commands that were answered from the session's cached results, and not executed again.
     deduplicated_count: u64,
 }
 
 /// The client that gets a frame's answers, and what is needed to build them.
 #[derive(Clone, Copy)]
 struct Recipient<'a> {
-    origin: Origin,
+    origin: ClientOrigin,
     group: GroupId,
     slot_locator: SlotLocator<'a>,
     time: WallTime,
@@ -83,7 +81,7 @@ impl SuspendedEntry {
 
     /// How many of the entry's clients have been answered.
     pub(crate) const fn answered_count(&self) -> usize {
-        self.frame.ordinal as usize
+        self.frame_position.ordinal as usize
     }
 
     /// Drops the suspended task. Afterwards `machine` is good only for being freed.
@@ -109,7 +107,7 @@ impl CommandExecutor {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
         }
         apply_size_limit(hosted.machine, &entry.payload);
-        self.apply_from(hosted, entry_context, FramePosition::default(), None, replies)
+        self.apply_frames_from(hosted, entry_context, FramePosition::default(), None, replies)
     }
 
     /// Resumes a suspended entry until it finishes or the time slice ends.
@@ -122,13 +120,13 @@ impl CommandExecutor {
     ) -> Option<SuspendedEntry> {
         let entry = entry_context.entry;
         let _entered =
-            ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, rest.position);
-        self.apply_from(hosted, entry_context, rest.frame, Some(rest.task), replies)
+            ApplyGuard::new(entry_id(hosted.group, entry), &entry.payload, rest.command_position);
+        self.apply_frames_from(hosted, entry_context, rest.frame_position, Some(rest.task), replies)
     }
 
     /// Applies an entry's frames from `at` on. `task`: the suspended task of that frame, if it was
     /// begun.
-    fn apply_from(
+    fn apply_frames_from(
         &mut self,
         mut hosted: ApplyTarget<'_>,
         applying: EntryContext<'_>,
@@ -145,8 +143,12 @@ impl CommandExecutor {
                     match self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take()) {
                         Progress::Done(head) => head,
                         Progress::Suspended(task) => {
-                            let position = current_entry::command_position();
-                            return Some(SuspendedEntry { frame: at, task, position });
+                            let command_position = current_entry::command_position();
+                            return Some(SuspendedEntry {
+                                frame_position: at,
+                                task,
+                                command_position,
+                            });
                         }
                     };
                 if let Some(waiter) = waiters.get(at.ordinal as usize) {
@@ -158,7 +160,9 @@ impl CommandExecutor {
             at.offset += frame.bytes.len();
         }
         for (token, reply) in hosted.machine.take_wakeups() {
-            let Some(origin) = self.blocked_clients.take(hosted.group, token) else { continue };
+            let Some(origin) = self.blocked_clients.take_origin(hosted.group, token) else {
+                continue;
+            };
             let number = token.cast_signed();
             let answer = Answer { status: Status::Ok, number, index: entry.index, position: 0 };
             self.builder.push_write(answer, Some(&reply));
@@ -178,7 +182,9 @@ impl CommandExecutor {
         let mut head = entry_context.context.reply_head(0, Outcome::Ok);
         match parse_request(frame) {
             // Reject a frame that was proposed before a forced recovery (`Recovered`) stopped the group from serving.
-            Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
+            Ok(Request::Write(_)) if hosted.slots.is_fenced_by_recovery() => {
+                head.outcome = Outcome::NotLeader;
+            }
             Ok(Request::Write(batch)) => {
                 head.outcome = match self.apply_batch(hosted, entry_context, &batch, *at, task) {
                     Progress::Done(result) => self.outcome_of_batch(result),
@@ -190,13 +196,13 @@ impl CommandExecutor {
                     u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
             }
             Ok(Request::OpenSession { owner, .. }) => {
-                match hosted.machine.open_owned_session(owner, at.ordinal) {
+                match hosted.machine.open_session_for_owner(owner, at.ordinal) {
                     Ok(session) => head.session = session,
                     Err(error) => head.outcome = outcome_of(error),
                 }
             }
             Ok(Request::CloseSession { session, .. }) => hosted.machine.close_session(session),
-            // The leader admits no such frame. If one is in the log, all replicas skip it alike.
+            // A leader never logs reads, map requests or malformed frames. If one is in the log, every replica skips it.
             Ok(Request::Read(_) | Request::Map { .. }) | Err(_) => {
                 head.outcome = Outcome::Malformed;
             }
@@ -249,7 +255,7 @@ impl CommandExecutor {
                 // Most replies can be built from the result alone, without looking at the command.
                 let needs_command =
                     answer.reply.is_some() || answer.status == kv::Status::WrongSlot;
-                let command = needs_command.then(|| convert::command_of(&operation)).flatten();
+                let command = needs_command.then(|| convert::to_kv_command(&operation)).flatten();
                 self.push_write(&recipient, command, answer);
             }
         }
@@ -317,7 +323,7 @@ fn start(
     is_awaited: bool,
 ) -> TaskProgress<BatchResult> {
     let payload = entry.payload.clone();
-    machine.apply_in_slices(move |machine| {
+    machine.apply_in_time_slices(move |machine| {
         let frame = frame::scan_trusted(&payload[offset..]).expect("it was scanned before");
         let Ok(Request::Write(batch)) = parse_request(&frame) else {
             unreachable!("it was parsed before")
@@ -337,7 +343,8 @@ fn start(
 }
 
 /// Executes a frame of writes whose first command is at `first`, and passes each answer to `on_answer`. `terms` is the
-/// `expected` field of the frame's first call, with its owner and limits. The commands in `skipped` are rejected.
+/// `expected` field of the frame's first Redis command, which encodes its owner and limits. The commands in `skipped`
+/// are rejected.
 fn execute_writes<'b>(
     machine: &mut Machine,
     batch: &WriteBatch<'b>,
@@ -353,13 +360,13 @@ fn execute_writes<'b>(
         |flag| move |at: Position| batch.has_flag((at.position - first.position) as usize, flag);
     let (follows, may_overtake) = (has(FLAG_ORDERED), has(FLAG_MAY_OVERTAKE));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
-    session.set_dependencies(&follows);
+    session.set_command_dependencies(&follows);
     session.set_ordered_run_starts(&may_overtake);
-    session.set_staging_owner(owner_of(terms));
+    session.set_chunk_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
         session.limit_string_length(bytes);
     }
-    let commands = batch.operations().map(|operation| convert::command_of(&operation));
+    let commands = batch.operations().map(|operation| convert::to_kv_command(&operation));
     let mut position = first.position;
     current_entry::set_command_position(Some(position));
     let mut on_answer = |command, answer| {
@@ -374,7 +381,7 @@ fn execute_writes<'b>(
     } else if skipped.is_empty() {
         session.apply_all(first, commands, on_answer);
     } else {
-        execute_skipping(&mut session, batch, first, skipped, &mut on_answer);
+        execute_unless_skipped(&mut session, batch, first, skipped, &mut on_answer);
     }
     current_entry::set_command_position(None);
     Ok(())
@@ -382,7 +389,7 @@ fn execute_writes<'b>(
 
 /// Executes a frame, except the commands in `--skip-commands`. An atomic batch is only passed here to skip it whole.
 #[cold]
-fn execute_skipping<'b>(
+fn execute_unless_skipped<'b>(
     session: &mut kv::Batch<'_>,
     batch: &WriteBatch<'b>,
     first: Position,
@@ -390,14 +397,14 @@ fn execute_skipping<'b>(
     mut on_answer: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) {
     for (operation, position) in batch.operations().zip(first.position..) {
-        let (at, command) = (Position { position, ..first }, convert::command_of(&operation));
+        let (at, command) = (Position { position, ..first }, convert::to_kv_command(&operation));
         let id = skipped.iter().find(|id| id.position == position);
         if let Some(id) = id {
             tracing::warn!(group = %id.entry.group, %id, "a command is skipped, as --skip-commands says");
         }
         let is_skipped = id.is_some() || batch.atomic;
         let answer =
-            if is_skipped { session.skip(at, command) } else { session.apply(at, command) };
+            if is_skipped { session.skip_command(at, command) } else { session.apply(at, command) };
         on_answer(command, answer);
     }
 }

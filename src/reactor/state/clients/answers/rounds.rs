@@ -29,7 +29,7 @@ pub(crate) enum RoundProgress {
     Partial,
     /// The next frame read an expired key. It must wait until log time reaches this value, since only the log expires keys.
     AwaitsExpiry(WallTime),
-    /// The next frame is being read by a suspended task.
+    /// The next read request ran out of its time slice, and must be resumed later.
     Suspended(PausedRead),
 }
 
@@ -106,7 +106,7 @@ impl CommandExecutor {
             let bytes = AlignedBuf::copy_of(frame.bytes);
             let mut builder = std::mem::take(&mut self.builder);
             machine.set_limits(self.limits);
-            machine.read_in_slices(move |machine| {
+            machine.read_in_time_slices(move |machine| {
                 let batch =
                     parse_read_batch(&frame::scan_trusted(&bytes).expect("a copy of a frame"));
                 let read =
@@ -159,7 +159,7 @@ fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBu
 fn answer_call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
-    match operation.slot().map(|slot| machine.answer_call(owner, slot, operation.value)) {
+    match operation.slot().map(|slot| machine.execute_read(owner, slot, operation.value)) {
         Some((kv::Status::WindowExceeded, _)) => {
             builder.push(answer(Status::ReplyFull, sources::MISSING, applied), None);
         }

@@ -23,7 +23,7 @@ fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64
             assert!(!timer.update_delay(due));
             released.resize(k, due.0);
         }
-        let origin = Origin { core: None, connection: ConnectionId(connection) };
+        let origin = ClientOrigin { core: None, connection: ConnectionId(connection) };
         timer.add(Time(now), WallTime(now + offset), origin, length);
         if !timer.update_delay(Time(now)) {
             released.resize(k + 1, now);

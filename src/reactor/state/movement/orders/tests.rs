@@ -79,7 +79,7 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
         let mut source = Machine::new(OTHER_GROUP, &[slot(number)].into_iter().collect());
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
-        let mut chunks = source.export(slot(number)).expect("frozen").all_chunks(since);
+        let mut chunks = source.export_slot(slot(number)).expect("frozen").all_chunks(since);
         let bytes = &chunks.next_piece(100).expect("one at least")[..];
         assert!(!host.apply(&Order::Piece { epoch: 2, bytes }), "of another epoch");
         assert!(host.apply(&Order::Piece { epoch: 3, bytes }));

@@ -142,10 +142,10 @@ fn a_silent_follower_is_sent_the_same_again_and_then_given_up() {
 #[test]
 fn transfers_end_with_their_term() {
     let mut outgoing = with_transfer(1);
-    outgoing.end_other_terms(GroupId(2), None);
-    outgoing.end_other_terms(GROUP, Some(TERM));
+    outgoing.end_stale_transfers(GroupId(2), None);
+    outgoing.end_stale_transfers(GROUP, Some(TERM));
     assert!(outgoing.contains(GROUP, NodeId(2)));
-    outgoing.end_other_terms(GROUP, Some(Term(4)));
+    outgoing.end_stale_transfers(GROUP, Some(Term(4)));
     assert!(outgoing.is_empty());
 }
 
@@ -212,7 +212,7 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
 fn an_ended_transfer_returns_its_stream_for_freeing() {
     let mut outgoing = with_transfer(12);
     send_chunks(&mut outgoing);
-    outgoing.end_other_terms(GROUP, None);
+    outgoing.end_stale_transfers(GROUP, None);
     assert_eq!(outgoing.take_ended().len(), 1);
     assert_eq!(outgoing.take_ended().len(), 0);
 }

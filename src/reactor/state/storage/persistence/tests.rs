@@ -16,8 +16,8 @@ struct TestLog {
 impl TestLog {
     /// Creates a log that has just written a follower's entry, at time 1,000.
     fn after_follower_write() -> Self {
-        let identity = wal::LogOwner::default();
-        let log = wal::Log::new(wal::LogConfig { identity, segment_bytes: 1 << 20, seed: 1 });
+        let owner = wal::LogOwner::default();
+        let log = wal::Log::new(wal::LogConfig { owner, segment_bytes: 1 << 20, seed: 1 });
         let mut bench =
             Self { persistence: Persistence::new(log, 4), last_indices: Default::default() };
         bench.run_turn(0);
@@ -47,7 +47,7 @@ impl TestLog {
             effects.log_writes.iter().flat_map(|it| self.persistence.write_completed(it.write_id));
         releases
             .filter_map(|it| {
-                if let DeferredAction::Appended(group, ..) = it { Some(group) } else { None }
+                if let DeferredAction::ReportDurable(group, ..) = it { Some(group) } else { None }
             })
             .collect()
     }
@@ -56,7 +56,7 @@ impl TestLog {
 #[test]
 fn leader_entries_share_the_write_of_a_follower_entry() {
     let mut bench = TestLog::after_follower_write();
-    let (before, ..) = bench.persistence.totals();
+    let (before, ..) = bench.persistence.write_stats();
     for now in [1_100, 1_200] {
         assert!(bench.persistence.can_write());
         bench.stage(LED_GROUP, StagingRole::LeaderWithQuorum);
@@ -64,7 +64,10 @@ fn leader_entries_share_the_write_of_a_follower_entry() {
     }
     bench.stage(FOLLOWED_GROUP, StagingRole::Follower(Time(1_300)));
     assert_eq!(bench.run_turn(1_300), [LED_GROUP, LED_GROUP, FOLLOWED_GROUP]);
-    assert_eq!((bench.persistence.totals().0, bench.persistence.write_due()), (before + 1, None));
+    assert_eq!(
+        (bench.persistence.write_stats().0, bench.persistence.write_due()),
+        (before + 1, None)
+    );
 }
 
 #[test]

@@ -11,39 +11,39 @@ use std::time::Duration;
 use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
-use super::{BATCH_INTERVAL, Follower, FollowerEvent, Pass, Phase};
+use super::{BATCH_INTERVAL, Follower, FollowerEvent, ImportPass, ImportPhase};
 use crate::libraries::Libraries;
 use crate::live::changes::{KeyState, PendingChanges};
 use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
-use crate::live::cutover::{CutoverMonitor, TargetPhase};
+use crate::live::cutover::{CaughtUpPhase, CutoverMonitor};
 use crate::live::error::{LiveError, is_command_denied};
 use crate::live::error_code::ErrorCode;
-use crate::live::fetch::Fetcher;
+use crate::live::fetch::KeyFetcher;
 use crate::live::flush_detector::FlushDetector;
 use crate::live::notifications::{EventCoverage, Notification, Subscription};
 use crate::live::topology::{Role, info_field};
-use crate::skipped::{Reason, Skip, SkipOrigin};
+use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
 
 /// How long to wait for events between `SCAN` steps. A socket's read timeout cannot be zero.
 const EVENT_POLL_TIMEOUT: Duration = Duration::from_micros(1);
-/// The number of rounds between checks for library changes and flushes, which emit no keyspace events.
+/// The import loop's iterations between checks for flushes and function library changes, which emit no events.
 const ROUNDS_PER_FLUSH_CHECK: u64 = 40;
 /// The number of databases to probe if the source does not list them.
 const DATABASES_MAX: u64 = 1 << 10;
 
 struct ScanState {
-    fetcher: Fetcher,
+    fetcher: KeyFetcher,
     subscription: Option<Subscription>,
     changes: PendingChanges,
     flush_detector: FlushDetector,
 }
 
-/// Tracks the import's phase, and whether events may have been missed, since the last full copy began.
-struct CopyState {
-    lowest_phase: TargetPhase,
-    /// The import phase that the last round reached.
-    last_phase: TargetPhase,
-    /// The latest sample of the source's event settings and command counts.
+/// Tracks the import's phase, and whether keyspace events may have been missed, since the last full copy began.
+struct FullCopyState {
+    lowest_phase: CaughtUpPhase,
+    /// The phase that the import reached the last time that it caught up with the source.
+    last_phase: CaughtUpPhase,
+    /// The source's latest notification settings and command counts, which show whether a write may lack an event.
     event_coverage: EventCoverage,
     /// Whether a write to the source may have emitted no keyspace event.
     may_have_missed_writes: bool,
@@ -53,46 +53,47 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
     pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> Result<(), LiveError> {
         let (fetcher, changes) =
-            (self.open_fetcher()?, PendingChanges::new(self.job.selection.databases));
+            (self.open_fetcher()?, PendingChanges::new(self.job.filter.databases));
         let flush_detector = FlushDetector::default();
         let mut scan = ScanState { fetcher, subscription: None, changes, flush_detector };
         if self.job.options.dry_run {
-            self.read_all_databases(&mut scan, Pass::Checking)?;
-            self.enter_phase(Phase::Finished);
+            self.read_all_databases(&mut scan, ImportPass::Checking)?;
+            self.enter_phase(ImportPhase::Finished);
             return Ok(());
         }
         if !self.job.may_write.load(Ordering::Relaxed) {
-            self.read_all_databases(&mut scan, Pass::Checking)?;
-            self.await_writable(|_| {})?;
+            self.read_all_databases(&mut scan, ImportPass::Checking)?;
+            self.await_write_approval(|_| {})?;
         }
         scan.subscription = Subscription::open(&self.shard.primary)?;
-        let mut copied: Option<CopyState> = None;
+        let mut copied: Option<FullCopyState> = None;
         for round in (0..).take_while(|_| !self.job.should_stop.load(Ordering::Relaxed)) {
-            let goal = self.target_phase(cutover, &mut scan.fetcher.source)?;
+            let goal = self.caught_up_phase(cutover, &mut scan.fetcher.source)?;
             self.verify_source(&mut scan.fetcher.source)?;
             let event_coverage = EventCoverage::sample(&mut scan.fetcher.source)?;
             let gap = self.event_gap_reason(&scan, &event_coverage);
-            copied.take_if(|copied| event_coverage.has_gap_since(&copied.event_coverage));
+            copied.take_if(|copied| event_coverage.has_missed_write_since(&copied.event_coverage));
             let reached = copied.as_mut().and_then(|copied| {
                 if !copied.may_have_missed_writes
                     && gap.is_none()
                     && !self.job.options.trust_events
-                    && let Some(doubt) = event_coverage.possible_gap_since(&copied.event_coverage)
+                    && let Some(doubt) =
+                        event_coverage.missed_write_risk_since(&copied.event_coverage)
                 {
                     copied.may_have_missed_writes = true;
-                    let warning = Some(doubt.as_str()).filter(|_| goal == TargetPhase::Following);
+                    let warning = Some(doubt.as_str()).filter(|_| goal == CaughtUpPhase::Following);
                     self.warn_of_event_gap(warning);
                 }
                 copied.lowest_phase = goal.min(copied.lowest_phase);
                 match copied.lowest_phase {
                     _ if gap.is_none() && !copied.may_have_missed_writes => Some(goal),
-                    TargetPhase::Following if goal > TargetPhase::Following => None,
+                    CaughtUpPhase::Following if goal > CaughtUpPhase::Following => None,
                     lowest => Some(lowest),
                 }
             });
             let Some((reached, latest)) = reached.zip(copied.as_mut()) else {
-                self.copy_by_scan(&mut scan, gap.filter(|_| goal == TargetPhase::Following))?;
-                copied = Some(CopyState {
+                self.copy_by_scan(&mut scan, gap.filter(|_| goal == CaughtUpPhase::Following))?;
+                copied = Some(FullCopyState {
                     lowest_phase: goal,
                     last_phase: goal,
                     event_coverage,
@@ -103,7 +104,7 @@ impl Follower<'_> {
             latest.event_coverage = event_coverage;
             let is_switch = reached > std::mem::replace(&mut latest.last_phase, reached);
             let is_due = round % ROUNDS_PER_FLUSH_CHECK == 0;
-            if reached > TargetPhase::Following || is_due {
+            if reached > CaughtUpPhase::Following || is_due {
                 self.read_libraries(&mut scan.fetcher.source, SkipOrigin::LaterWrite)?;
             }
             let started = self.clock.now();
@@ -130,7 +131,7 @@ impl Follower<'_> {
             Role::Replica if !is_trusted => {
                 Some("is a replica, which causes no events when it loads a snapshot")
             }
-            _ => coverage.gap_reason(is_trusted),
+            _ => coverage.missed_write_risk(is_trusted),
         }
     }
 
@@ -150,40 +151,40 @@ impl Follower<'_> {
         )?;
         self.warn_of_event_gap(gap);
         eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
-        self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
+        self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
-        self.read_all_databases(scan, Pass::CheckAndWrite)
+        self.read_all_databases(scan, ImportPass::CheckAndWrite)
     }
 
-    /// Samples each database's keys with the first `SCAN` step, which returns mostly the same keys each time.
+    /// Samples each database's keys to detect a flush. Uses the first `SCAN` step, whose keys mostly stay the same.
     fn sample_keys(&self, scan: &mut ScanState) -> Result<(), LiveError> {
         let all = list_databases(&mut scan.fetcher)?.into_iter();
-        let listing = all.filter_map(|it| self.job.selection.databases.find(it)).map(|database| {
+        let listing = all.filter_map(|it| self.job.filter.databases.find(it)).map(|database| {
             scan.fetcher.select_database(database.into())?;
             Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
         });
-        scan.flush_detector.add(listing.collect::<Result<_, LiveError>>()?);
+        scan.flush_detector.add_sample(listing.collect::<Result<_, LiveError>>()?);
         Ok(())
     }
 
     fn recopy_maybe_flushed(&mut self, scan: &mut ScanState) -> Result<(), LiveError> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
-        for database in scan.flush_detector.maybe_flushed.clone() {
+        for database in scan.flush_detector.maybe_flushed_dbs.clone() {
             eprintln!(
                 "Redis at {primary}: copying database {database} again, in case it was flushed"
             );
-            self.enter_phase(Phase::Copying);
+            self.enter_phase(ImportPhase::Copying);
             self.target.clear(&self.shard.slots, [database])?;
-            self.read_database(scan, database.into(), Pass::Writing)?;
+            self.read_database(scan, database.into(), ImportPass::Writing)?;
         }
-        // Restore the key count, because the recopied keys had already been counted.
+        // Reset the progress counter to its earlier value, because the recopied keys had already been counted.
         self.status.keys = keys;
         Ok(())
     }
 
     /// Applies the keyspace events of all writes that the source has executed so far.
-    fn catch_up(&mut self, scan: &mut ScanState, goal: TargetPhase) -> Result<(), LiveError> {
+    fn catch_up(&mut self, scan: &mut ScanState, goal: CaughtUpPhase) -> Result<(), LiveError> {
         self.idle_since = self.clock.now();
         if let Some(subscription) = &mut scan.subscription {
             subscription.send_barrier()?;
@@ -193,13 +194,13 @@ impl Follower<'_> {
                         "its keyspace events have stalled".to_owned(),
                     ));
                 }
-                self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
+                self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
             }
         }
         Ok(())
     }
 
-    /// Applies one batch of keyspace events. Returns whether the subscription's barrier was reached.
+    /// Applies one batch of keyspace events. Returns whether all events before the last `send_barrier` have been read.
     fn apply_events(&mut self, scan: &mut ScanState, timeout: Duration) -> Result<bool, LiveError> {
         let ScanState { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
         else {
@@ -214,10 +215,10 @@ impl Follower<'_> {
             self.idle_since = self.clock.now();
             has_barrier = notice == Notification::Barrier;
             if let Notification::Changed { database, key, is_removal } = notice {
-                if let Some(database) = self.job.selection.databases.find(database) {
+                if let Some(database) = self.job.filter.databases.find(database) {
                     flush_detector.record_event(database, &key);
                 }
-                changes.add_event(database, &key, is_removal);
+                changes.add_keyspace_event(database, &key, is_removal);
             }
         }
         self.status.change_count += changes.key_states.len() as u64;
@@ -225,10 +226,18 @@ impl Follower<'_> {
         Ok(has_barrier)
     }
 
-    fn read_all_databases(&mut self, scan: &mut ScanState, pass: Pass) -> Result<(), LiveError> {
+    fn read_all_databases(
+        &mut self,
+        scan: &mut ScanState,
+        pass: ImportPass,
+    ) -> Result<(), LiveError> {
         self.status.keys = 0;
         self.send_event(FollowerEvent::SnapshotStarted);
-        self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+        self.enter_phase(if pass == ImportPass::Checking {
+            ImportPhase::Checking
+        } else {
+            ImportPhase::Copying
+        });
         for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
@@ -240,7 +249,7 @@ impl Follower<'_> {
         &mut self,
         scan: &mut ScanState,
         database: u64,
-        pass: Pass,
+        pass: ImportPass,
     ) -> Result<(), LiveError> {
         let mut cursor = b"0".to_vec();
         loop {
@@ -259,27 +268,27 @@ impl Follower<'_> {
 
     fn read_keys(
         &mut self,
-        fetcher: &mut Fetcher,
+        fetcher: &mut KeyFetcher,
         database: u64,
         keys: &[Vec<u8>],
-        pass: Pass,
+        pass: ImportPass,
     ) -> Result<(), LiveError> {
         let item = |key: &[u8], value, expiry_ms| {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
-        let imported = self.job.selection.databases.find(database);
+        let imported = self.job.filter.databases.find(database);
         let is_importable =
-            |key: &[u8]| self.job.selection.key_skip_reason(key).is_none() && self.owns_key(key);
+            |key: &[u8]| self.job.filter.key_skip_reason(key).is_none() && self.owns_key(key);
         let (wanted, others): (Vec<_>, Vec<_>) =
             keys.iter().map(Vec::as_slice).partition(|it| imported.is_some() && is_importable(it));
         // Unimportable keys are skipped regardless of their values, so the values are not fetched.
         for key in others {
-            self.handle_item(item(key, Value::String(Vec::new()), None), pass)?;
+            self.handle_snapshot_item(item(key, Value::String(Vec::new()), None), pass)?;
         }
         let Some(imported) = imported else { return Ok(()) };
         fetcher.fetch(imported, &wanted, |key, state| match state {
             KeyState::Present { value, expiry_ms } => {
-                self.handle_item(item(key, value, expiry_ms), pass)
+                self.handle_snapshot_item(item(key, value, expiry_ms), pass)
             }
             KeyState::Absent => Ok(()),
         })
@@ -301,8 +310,9 @@ impl Follower<'_> {
                     None => ErrorCode::from_message(&error) == ErrorCode::Denied,
                 };
                 if has_any && !std::mem::replace(&mut self.function_list_denied, true) {
-                    let reason = Reason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
-                    let skip = Skip { reason, name: b"*".into() };
+                    let reason =
+                        SkipReason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
+                    let skip = SkippedItem { reason, name: b"*".into() };
                     self.send_event(FollowerEvent::Skipped(skip, origin));
                 }
             }
@@ -317,7 +327,7 @@ impl Follower<'_> {
 }
 
 /// Returns the source's non-empty databases or, if it does not list them, all that `SELECT` accepts.
-fn list_databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
+fn list_databases(fetcher: &mut KeyFetcher) -> Result<Vec<u64>, LiveError> {
     let info = fetcher.source.info("keyspace")?;
     if info.contains("# Keyspace") {
         let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();

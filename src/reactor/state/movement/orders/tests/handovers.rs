@@ -7,7 +7,7 @@ use super::*;
 /// A message that a group has sent, with its recipient.
 enum SentMessage {
     Chunk { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
-    Verdict { to: usize, handover: SlotMove, verdict: HandoverStatus },
+    HandoverReply { to: usize, handover: SlotMove, verdict: HandoverStatus },
 }
 
 struct Model {
@@ -52,13 +52,14 @@ impl Model {
         self.hosts[at].apply(&Order::Freeze { epoch, slot: slot(0) });
         let source = &self.hosts[at];
         let SlotState::Frozen { .. } = source.state(0) else { return };
-        let handover = source.slots.handover_of(slot(0)).expect("frozen for somebody");
+        let handover = source.slots.outgoing_move_of(slot(0)).expect("frozen for somebody");
         let destination = &self.hosts[handover.group.0 as usize - 1];
         let verdict =
             destination.slots.handover_status(slot(0), handover.epoch, &destination.machine);
-        self.messages.push(SentMessage::Verdict { to: at, handover, verdict });
+        self.messages.push(SentMessage::HandoverReply { to: at, handover, verdict });
         if let SlotState::Arriving(arrival) = destination.state(0) {
-            let mut chunks = source.machine.export(slot(0)).expect("frozen").all_chunks(arrival.id);
+            let mut chunks =
+                source.machine.export_slot(slot(0)).expect("frozen").all_chunks(arrival.id);
             let bytes = chunks.next_piece(100).expect("one at least");
             let SlotMove { group: to, epoch } = handover;
             self.messages.push(SentMessage::Chunk { to, epoch, bytes, import_id: arrival.id });
@@ -75,11 +76,11 @@ impl Model {
                     self.serve_count += u32::from(destination.apply(&serve));
                 }
             }
-            SentMessage::Verdict { to, handover: of, verdict } => {
+            SentMessage::HandoverReply { to, handover: of, verdict } => {
                 let source = &mut self.hosts[to];
                 let SlotState::Frozen { log_index: freeze_index } = source.state(0) else { return };
                 match verdict {
-                    _ if source.slots.handover_of(slot) != Some(of) => {}
+                    _ if source.slots.outgoing_move_of(slot) != Some(of) => {}
                     HandoverStatus::Taken => {
                         assert!(source.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
                     }
