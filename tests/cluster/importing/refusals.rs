@@ -77,6 +77,7 @@ fn an_import_warns_only_if_its_user_cannot_probe_the_version() {
     std::fs::write(cluster.directory().join("in.rdb"), file()).unwrap();
     let mut command = testbed().command();
     command.args(["import", "in.rdb", "--flush", "--target", &cluster.targets()[0]]).args(LOGIN);
+    command.args(["--database=0", "--skip-unsupported"]);
     for (rules, warns) in [("+@all", false), ("+@all -llen", true)] {
         assert_eq!(redis.ask(&format!("ACL SETUSER mover reset on >pw ~* &* {rules}")), "+OK");
         let output = command.current_dir(cluster.directory()).output().unwrap();
