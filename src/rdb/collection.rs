@@ -89,7 +89,7 @@ impl Collection {
     }
 
     /// Whether any hash field has an expiry time.
-    pub const fn has_expiring_fields(&self) -> bool {
+    pub const fn has_field_ttls(&self) -> bool {
         !self.field_expiries.is_empty()
     }
 

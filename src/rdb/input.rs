@@ -18,7 +18,7 @@ pub(crate) struct Input<R> {
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
     /// The behaviours enabled by the cluster version. Values of a type that this version lacks are skipped.
-    pub(crate) version_rules: Rules,
+    pub(crate) rules: Rules,
 }
 
 /// The maximum LZF expansion ratio: three bytes decompress to at most 264.
@@ -38,7 +38,7 @@ impl<R: Read> Input<R> {
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
-            version_rules: Rules::NEWEST,
+            rules: Rules::NEWEST,
         }
     }
 

@@ -64,7 +64,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
 }
 
 /// Returns whether a payload from [`dump_collection`] has expiring hash fields.
-pub fn has_expiring_fields(payload: &[u8]) -> bool {
+pub fn has_field_ttls(payload: &[u8]) -> bool {
     payload.first() == Some(&expiring_hash::REDIS_HASH_TYPE)
 }
 
@@ -144,7 +144,7 @@ fn decode_payload(
 ) -> Result<Value, Error> {
     let (body, version) = verify_footer(payload, version_max)?;
     let mut input = Input::new(body);
-    (input.string_bytes_max, input.version_rules) = (text_max, rules);
+    (input.string_bytes_max, input.rules) = (text_max, rules);
     if version_max <= REDIS_7_4 {
         input.listpack_decoder = packed::decode_listpack_unchecked;
     }

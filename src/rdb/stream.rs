@@ -52,11 +52,11 @@ pub(crate) fn read_stream(
         }
     }
     let (length, last) = (input.read_len()?, StreamId::new(input.read_len()?, input.read_len()?));
-    if input.version_rules.has_consumer_groups() {
+    if input.rules.has_consumer_groups() {
         let budget = total_bytes_max.saturating_sub(decoder.stream.size());
         match stream_state::read_stream_state(input, code, length, budget)? {
             Some(mut state) => {
-                if code == stream_state::STREAM_V1 && input.version_rules.estimates_entries_read() {
+                if code == stream_state::STREAM_V1 && input.rules.estimates_entries_read() {
                     let first =
                         decoder.stream.elements().nth(1).map(|[id, _]| StreamId::from_bytes(id));
                     for group in &mut state.groups {

@@ -60,7 +60,7 @@ pub(crate) fn read_value(
     }
     match code {
         code::TYPE_STRING => Ok(input.read_string()?.map_or(Value::TooLarge, Value::String)),
-        22..=25 if input.version_rules.has_expiring_fields() => {
+        22..=25 if input.rules.has_expiring_fields() => {
             expiring_hash::read_expiring_hash(input, code, version, size_max)
         }
         15 | 19 | 21 => stream::read_stream(input, code, size_max),

@@ -23,7 +23,7 @@ pub(crate) const LIMIT_ERROR_TAG: u8 = 0;
 
 /// A script that awaits other slots may continue with this many guessed replies, plus two per real reply. The limit
 /// ends loops that poll for a change.
-const BASE_GUESSED_REPLIES_MAX: usize = 256;
+const BASE_GUESS_LIMIT: usize = 256;
 
 /// How many of a slot's replies from an earlier prepare are searched when guessing the reply to a request.
 const GUESS_SEARCH_WINDOW: usize = 32;
@@ -142,7 +142,7 @@ impl RemoteCalls {
     }
 
     pub(crate) const fn check_guessed_reply_limit(&self) -> Result<(), Failure> {
-        if self.guessed_reply_count > BASE_GUESSED_REPLIES_MAX + 2 * self.known_reply_count {
+        if self.guessed_reply_count > BASE_GUESS_LIMIT + 2 * self.known_reply_count {
             return Err(static_limit("ERR no client is told this"));
         }
         Ok(())

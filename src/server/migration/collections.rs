@@ -37,7 +37,7 @@ fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",
-        Type::Hash if collection.has_expiring_fields() => {
+        Type::Hash if collection.has_field_ttls() => {
             return Box::new(into_transactions(hash_field_commands(key, collection)));
         }
         Type::Hash => "HSET",

@@ -77,7 +77,7 @@ impl ImportFilter {
                 unsupported("stream with consumer groups (needs cluster version 5)")
             }
             (None, Value::Collection(hash))
-                if hash.has_expiring_fields() && !cluster_version.rules().has_expiring_fields() =>
+                if hash.has_field_ttls() && !cluster_version.rules().has_expiring_fields() =>
             {
                 unsupported("hash with expiring fields (needs cluster version 5)")
             }

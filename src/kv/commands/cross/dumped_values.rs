@@ -90,10 +90,8 @@ pub(super) fn fetch_dump(
     let response = run_in_key_slot(space, &[b"DUMP", key])?
         .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
-    let has_deadlines = response
-        .as_ref()
-        .and_then(|it| parse_bulk(&it.0))
-        .is_some_and(payload::has_expiring_fields);
+    let has_deadlines =
+        response.as_ref().and_then(|it| parse_bulk(&it.0)).is_some_and(payload::has_field_ttls);
     let sent_at = if has_deadlines { fetch_slot_clock(space, key)? } else { None };
     Ok(response.map(|(dumped, expires_at)| {
         let expires_at = parse_int(&expires_at).clamp(0, EXPIRY_MS_MAX);

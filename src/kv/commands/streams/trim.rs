@@ -19,9 +19,9 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`, and of `LIMIT`.
-const NODE_ENTRIES_MAX: usize = 100;
-const NODE_BYTES_MAX: usize = 4_096;
-const DEFAULT_TRIM_LIMIT: usize = 100 * NODE_ENTRIES_MAX;
+const BLOCK_ENTRIES: usize = 100;
+const BLOCK_BYTES: usize = 4_096;
+const DEFAULT_TRIM_LIMIT: usize = 100 * BLOCK_ENTRIES;
 
 /// The overhead in bytes of a Redis stream node, and of each entry in it, excluding field names and values.
 const LISTPACK_OVERHEAD: usize = 15;
@@ -66,7 +66,7 @@ pub(super) fn trim_stream(
         _ if !options.is_approximate => excess,
         DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
         // Under `DELREF` and `ACKED`, Redis removes single entries, and rounds only `LIMIT` to whole nodes.
-        _ => excess.min(in_blocks(limit.min(excess + NODE_ENTRIES_MAX))),
+        _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
     };
     let references = GroupReferences::for_policy(stream, policy);
     if policy == DeletePolicy::Acknowledged {
@@ -106,7 +106,7 @@ pub(super) fn legacy_trim_range(stream: &Collection<'_>, options: &AddTrimOption
     let all = stream.entry_ranks();
     let mut count = excess_entry_count(stream, &all, keep).min(trim_limit(options));
     if options.is_approximate && count < all.len() {
-        count -= count % NODE_ENTRIES_MAX;
+        count -= count % BLOCK_ENTRIES;
     }
     all.start..all.start + count
 }
@@ -147,7 +147,7 @@ fn round_down(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: 
 
 /// Returns how many entries like `fields` fit a Redis node, which stores names once and ends when an entry might not fit.
 fn entries_per_node(fields: EntryFields<'_>) -> usize {
-    if fields.stored_size() >= 2 * NODE_BYTES_MAX {
+    if fields.stored_size() >= 2 * BLOCK_BYTES {
         return 1;
     }
     let packed =
@@ -157,5 +157,5 @@ fn entries_per_node(fields: EntryFields<'_>) -> usize {
         fixed += packed(name) + name.len() + value.len();
         each += packed(value);
     }
-    NODE_BYTES_MAX.saturating_sub(fixed).div_ceil(each).clamp(1, NODE_ENTRIES_MAX)
+    BLOCK_BYTES.saturating_sub(fixed).div_ceil(each).clamp(1, BLOCK_ENTRIES)
 }

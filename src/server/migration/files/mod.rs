@@ -119,7 +119,7 @@ fn check_nothing_evicted(
             let may_be_gone = match &write.content {
                 KeyContent::Deleted => true,
                 KeyContent::String(_) => false,
-                KeyContent::Collection(value) => value.has_expiring_fields(),
+                KeyContent::Collection(value) => value.has_field_ttls(),
             };
             if !may_be_gone && !has_expired(&write, unix_time_ms() + EXPIRY_MARGIN_MS) {
                 bytes += write.key.len();
