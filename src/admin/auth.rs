@@ -8,11 +8,11 @@ use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, StatusCode};
 use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
-use sunstar_reactor::{GroupError, GroupRefusal};
+use sunstar_reactor::GroupError;
 
 use super::context::{Context, HostStatsUpdater};
 use super::csrf::HostNames;
-use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, text};
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, refusal, text};
 use super::permission::Permission::{BackUp, ChangeCluster, ManageNode};
 use super::permission::{AuthError, AuthRequest};
 use super::query::{Query, QuerySender, query};
@@ -122,8 +122,7 @@ fn denied_response(denied: &AuthError) -> HttpResponse {
         ),
     };
     let reason = if code.is_server_error() { GroupError::NoLeader } else { GroupError::Refused };
-    let mut response =
-        json(code, Some(&GroupRefusal { reason, message, remedy: remedy.to_owned() }));
+    let mut response = json(code, Some(&refusal(reason, message, remedy)));
     if code == StatusCode::UNAUTHORIZED {
         let challenge = HeaderValue::from_static(r#"Basic realm="sunstar", charset="UTF-8""#);
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);

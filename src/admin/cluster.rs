@@ -23,7 +23,8 @@
 
 use hyper::{Method, StatusCode};
 use sunstar_base::GroupId;
-use sunstar_placement::{BackupEntry, CatalogueChange};
+use sunstar_placement::BackupEntry;
+use sunstar_placement::CatalogueChange::{Note, Schedule};
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::context::{BodyParser, Context};
@@ -45,11 +46,7 @@ pub(super) fn placement_permission(body: &[u8]) -> Permission {
     match PlacementOperation::from_json(body) {
         Ok(operation) if operation.is_query() => Permission::ReadStatus,
         Ok(PlacementOperation::Backups {
-            change:
-                Some(
-                    CatalogueChange::Schedule(Some(_))
-                    | CatalogueChange::Note(BackupEntry { node: Some(_), .. }),
-                ),
+            change: Some(Schedule(Some(_)) | Note(BackupEntry { node: Some(_), .. })),
         }) => Permission::BackUp,
         _ => Permission::ChangeCluster,
     }

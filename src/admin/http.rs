@@ -28,6 +28,10 @@ pub(super) fn result_response<T: Serialize>(result: &Result<T, GroupRefusal>) ->
     }
 }
 
+pub(super) fn refusal(reason: GroupError, message: String, remedy: &str) -> GroupRefusal {
+    GroupRefusal { reason, message, remedy: remedy.to_owned() }
+}
+
 /// Returns the HTTP status for a rejection, which indicates whether a retry may succeed.
 fn status_code(reason: GroupError) -> StatusCode {
     match reason {

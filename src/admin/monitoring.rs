@@ -27,9 +27,8 @@ const SUMMARY_POLL_INTERVAL: Micros = Micros::from_millis(100);
 pub(super) fn status_page() -> HttpResponse {
     let mut response =
         build_response(StatusCode::OK, "text/html; charset=utf-8", STATUS_PAGE_HTML.into());
-    response
-        .headers_mut()
-        .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(STATUS_PAGE_CSP));
+    let policy = HeaderValue::from_static(STATUS_PAGE_CSP);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
     response
 }
 
@@ -38,10 +37,8 @@ pub(super) async fn handle_overview(context: &Context<'_>) -> HttpResponse {
 }
 
 pub(super) async fn handle_keyspace_usage(context: &Context<'_>) -> HttpResponse {
-    json(
-        StatusCode::OK,
-        get_health(context.inbox).await.map(|health| health.keyspace_usage()).as_ref(),
-    )
+    let health = get_health(context.inbox).await;
+    json(StatusCode::OK, health.map(|health| health.keyspace_usage()).as_ref())
 }
 
 async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
@@ -73,10 +70,8 @@ pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
 }
 
 pub(super) async fn handle_status(context: &Context<'_>) -> HttpResponse {
-    json(
-        StatusCode::OK,
-        node_report(context.inbox, context.has_query_param("hash=1")).await.as_ref(),
-    )
+    let report = node_report(context.inbox, context.has_query_param("hash=1")).await;
+    json(StatusCode::OK, report.as_ref())
 }
 
 /// Returns the node's status, or `None` if a core does not respond.

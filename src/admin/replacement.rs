@@ -36,7 +36,7 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_reactor::{AdminOutcome, GroupError, GroupMembers, GroupOperation, GroupRefusal};
 
 use super::context::Context;
-use super::http::{HttpResponse, result_response, text};
+use super::http::{HttpResponse, refusal, result_response, text};
 use super::query::{MemberIdentity, Query, QuerySender, query};
 
 const CONCURRENT_QUERIES: usize = 64;
@@ -117,16 +117,13 @@ async fn identity_of(
 ) -> Result<(MemberIdentity, Vec<GroupId>), GroupRefusal> {
     let answered =
         query(inbox, move |responder| Query::NodeIdentity { node, new_incarnation, responder });
-    let known = answered.await.flatten();
-    let known = known.ok_or_else(|| GroupRefusal {
-        reason: GroupError::UnknownNode,
-        message: format!("{node} is no other node of the cluster"),
-        remedy: "ask another node than the one that is to be replaced".to_owned(),
+    let known = answered.await.flatten().ok_or_else(|| {
+        let remedy = "ask another node than the one that is to be replaced";
+        refusal(GroupError::UnknownNode, format!("{node} is no other node of the cluster"), remedy)
     })?;
-    known.map_err(|error| GroupRefusal {
-        reason: GroupError::NoRoom,
-        message: error.to_string(),
-        remedy: "make room, or ask another node: the others learn of it from there".to_owned(),
+    known.map_err(|error| {
+        let remedy = "make room, or ask another node: the others learn of it from there";
+        refusal(GroupError::NoRoom, error.to_string(), remedy)
     })
 }
 
@@ -177,39 +174,33 @@ fn choose(
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
     // The data directory that is already accepted may be chosen too, because some groups may still have to add it.
     let present = known.filter(|_| generation > 0 || identity.up);
-    let reject = |reason, message, remedy: &str| {
-        Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
-    };
     let incarnation = match (wanted, &identity.refused[..]) {
         (Some(wanted), refused) if refused.contains(&wanted) || present == Some(wanted) => wanted,
         (Some(wanted), _) => {
             let message = format!("{node} does not try to connect as incarnation {wanted}");
             let remedy = "start it on its new data directory; /status names who is refused";
-            return reject(GroupError::Invalid, message, remedy);
+            return Err(refusal(GroupError::Invalid, message, remedy));
         }
         (None, &[one]) => one,
         (None, &[]) => present.ok_or_else(|| no_replacement_error(node))?,
         (None, several) => {
             let names: Vec<String> = several.iter().map(Incarnation::to_string).collect();
             let message = format!("{node} tries to connect as {}", names.join(" and as "));
-            return reject(GroupError::Invalid, message, "name one with --incarnation");
+            return Err(refusal(GroupError::Invalid, message, "name one with --incarnation"));
         }
     };
     match known {
         Some(old) if identity.up && old != incarnation => {
             let message = format!("{node} is up as incarnation {old}");
-            reject(GroupError::NodeUp, message, "stop it first: its data is not lost")
+            Err(refusal(GroupError::NodeUp, message, "stop it first: its data is not lost"))
         }
         _ => Ok(incarnation),
     }
 }
 
 fn no_replacement_error(node: NodeId) -> GroupRefusal {
-    GroupRefusal {
-        reason: GroupError::NoChange,
-        message: format!("no other incarnation of {node} is refused here"),
-        remedy: "start it on its new data directory, and ask a node that refuses it".to_owned(),
-    }
+    let remedy = "start it on its new data directory, and ask a node that refuses it";
+    refusal(GroupError::NoChange, format!("no other incarnation of {node} is refused here"), remedy)
 }
 
 /// Advances the replacement of `node`'s data directory in one group. Returns `None` if `node` is not a member.
@@ -265,14 +256,11 @@ fn query_group(
     let answered =
         query(inbox, move |reply| Query::Membership { group, operation, author: None, reply });
     async move {
-        match answered.await {
-            Some(AdminOutcome::Group(answer)) => answer,
-            _ => Err(GroupRefusal {
-                reason: GroupError::NoLeader,
-                message: format!("the leader of {group} does not answer"),
-                remedy: "ask again shortly".to_owned(),
-            }),
+        if let Some(AdminOutcome::Group(answer)) = answered.await {
+            return answer;
         }
+        let message = format!("the leader of {group} does not answer");
+        Err(refusal(GroupError::NoLeader, message, "ask again shortly"))
     }
 }
 

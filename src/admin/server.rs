@@ -66,7 +66,7 @@ struct ConnectionContext {
     accepts_plaintext: bool,
     hosts: HostNames,
     inbox: Arc<QuerySender>,
-    update_usage: HostStatsUpdater,
+    update_host_stats: HostStatsUpdater,
 }
 
 impl Server {
@@ -89,14 +89,8 @@ impl Server {
             }
             poller.run(&arrivals, |stream, visit| Box::pin(serve_connection(stream, visit)));
         })?;
-        let inbox = Arc::new(inbox);
-        Ok(Self {
-            cluster,
-            connections,
-            inbox,
-            update_host_stats,
-            at_connection_limit: Cell::new(false),
-        })
+        let (inbox, at_connection_limit) = (Arc::new(inbox), Cell::new(false));
+        Ok(Self { cluster, connections, inbox, update_host_stats, at_connection_limit })
     }
 
     /// Takes over a connection, or closes it if there are too many. Unless `accepts_plaintext`, only probes are answered
@@ -118,16 +112,14 @@ impl Server {
         let Ok(address) = stream.peer_addr() else { return };
         // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
         _ = stream.set_nodelay(true);
-        let (cluster, inbox, update_usage) =
-            (self.cluster, self.inbox.clone(), self.update_host_stats);
         let visit = ConnectionContext {
-            cluster,
+            cluster: self.cluster,
             address,
             tls,
             accepts_plaintext,
             hosts,
-            inbox,
-            update_usage,
+            inbox: self.inbox.clone(),
+            update_host_stats: self.update_host_stats,
         };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
@@ -178,8 +170,8 @@ async fn wake_periodically() {
 }
 
 async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: ConnectionContext) {
-    let ConnectionContext { cluster, address, tls, accepts_plaintext, hosts, inbox, update_usage } =
-        &visit;
+    let ConnectionContext { cluster, address, tls, accepts_plaintext, hosts, inbox, .. } = &visit;
+    let update_host_stats = visit.update_host_stats;
     let opening = with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()));
     let transport = match opening.await {
         Some(Ok(transport)) => transport,
@@ -195,18 +187,18 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Co
         has_request.set(true);
         let is_probe =
             RequestTarget::new(request.method(), request.uri().path()).permission(&[]).is_none();
+        let handle = |request| handle_request(request, *address, inbox, hosts, update_host_stats);
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
             (false, _) => {
                 let response = match cluster_header::check_cluster(request.headers(), *cluster) {
                     Some(rejection) => rejection,
-                    None => handle_request(request, *address, inbox, hosts, *update_usage).await,
+                    None => handle(request).await,
                 };
                 cluster_header::with_cluster_header(response, *cluster)
             }
             // A kubelet has no client certificate, so plaintext probes get the status code without details.
             (true, true) => {
-                let status =
-                    handle_request(request, *address, inbox, hosts, *update_usage).await.status();
+                let status = handle(request).await.status();
                 text(status, if status.is_success() { "ok\n" } else { "not ready\n" })
             }
             (true, false) => text(

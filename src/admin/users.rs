@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sunstar_acl::Edit;
 use sunstar_base::settings::ClusterSettings;
-use sunstar_reactor::{GroupError, GroupRefusal};
+use sunstar_reactor::GroupError;
 use sunstar_resp::validate_setting;
 
 use super::context::Context;
-use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, result_response, text};
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, refusal, result_response, text};
 use super::query::{Query, StatusDetail, query};
 use super::reload::UnappliedSetting;
 
@@ -102,6 +102,5 @@ pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpR
 }
 
 fn reject(reason: GroupError, message: &str, remedy: &str) -> HttpResponse {
-    let (message, remedy) = (message.to_owned(), remedy.to_owned());
-    result_response::<()>(&Err(GroupRefusal { reason, message, remedy }))
+    result_response::<()>(&Err(refusal(reason, message.to_owned(), remedy)))
 }

@@ -101,10 +101,8 @@ impl Sampler {
 
 impl SamplerThread {
     fn sample(&mut self, stopped: &Receiver<()>) {
-        let answer = submit_query(&self.query_sender, |responder| Query::Status {
-            detail: StatusDetail::SlotUsage,
-            responder,
-        });
+        let query = |responder| Query::Status { detail: StatusDetail::SlotUsage, responder };
+        let answer = submit_query(&self.query_sender, query);
         // Keep waiting for the same query, so that queries do not pile up behind a hung core.
         while !stopped.is_disconnected() {
             match answer.recv_timeout(SAMPLING_PERIOD) {

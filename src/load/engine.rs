@@ -80,10 +80,8 @@ impl<'a, C: Client> Engine<'a, C> {
         let unused = PendingCommand { plan, started_at: Time(0) };
         let ticket_count = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
-        let recorder = match &options.history_path {
-            Some(path) => Some(Recorder::create(path, options.in_flight, &clock)?),
-            None => None,
-        };
+        let create_recorder = |path| Recorder::create(path, options.in_flight, &clock);
+        let recorder = options.history_path.as_deref().map(create_recorder).transpose()?;
         let mut engine = Self {
             options,
             clock,
@@ -158,11 +156,9 @@ impl<'a, C: Client> Engine<'a, C> {
         let start = self.clock.now();
         self.warmup_end = start + self.options.warmup;
         let mut end = self.warmup_end + self.options.duration;
-        let mut timer = ProgressTimer {
-            next_report_at: start + SECOND,
-            last_report_at: start,
-            ops_at_last_report: 0,
-        };
+        let next_report_at = start + SECOND;
+        let mut timer =
+            ProgressTimer { next_report_at, last_report_at: start, ops_at_last_report: 0 };
         let mut cpu_before = None;
         let mut intended = start;
         while self.clock.now() < end || self.in_flight > 0 || intended < end {
@@ -328,11 +324,9 @@ impl<'a, C: Client> Engine<'a, C> {
             warmup: now < self.warmup_end,
         };
         stats.merge_recent_latencies();
-        *timer = ProgressTimer {
-            next_report_at: timer.next_report_at + SECOND,
-            last_report_at: now,
-            ops_at_last_report: stats.ops,
-        };
+        let next_report_at = timer.next_report_at + SECOND;
+        *timer =
+            ProgressTimer { next_report_at, last_report_at: now, ops_at_last_report: stats.ops };
         progress
     }
 

@@ -71,12 +71,11 @@ fn run_with_data_type(
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     options.check()?;
-    match options.protocol {
-        Protocol::Native => run_with_client::<Core>(options, type_workload, keep_running),
-        Protocol::Resp | Protocol::RespCluster => {
-            run_with_client::<RespClient>(options, type_workload, keep_running)
-        }
-    }
+    let run = match options.protocol {
+        Protocol::Native => run_with_client::<Core>,
+        Protocol::Resp | Protocol::RespCluster => run_with_client::<RespClient>,
+    };
+    run(options, type_workload, keep_running)
 }
 
 fn run_with_client<C: Client>(

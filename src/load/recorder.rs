@@ -25,12 +25,8 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// Creates a history file for up to `outstanding` concurrent commands.
-    pub(super) fn create(
-        path: &Path,
-        outstanding: usize,
-        clock: &Clock,
-    ) -> Result<Self, LoadError> {
+    /// Creates a history file for up to `capacity` concurrent commands.
+    pub(super) fn create(path: &Path, capacity: usize, clock: &Clock) -> Result<Self, LoadError> {
         let create = || {
             let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
             let file = BufWriter::with_capacity(1 << 20, File::create(path)?);
@@ -40,7 +36,7 @@ impl Recorder {
         let writer = create().map_err(failed)?;
         let (before, now, after) = (monotonic_now(), clock.now(), monotonic_now());
         let clock_offset = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
-        let in_flight = std::iter::repeat_with(|| None).take(outstanding).collect();
+        let in_flight = std::iter::repeat_with(|| None).take(capacity).collect();
         Ok(Self { path: path.to_owned(), writer, in_flight, clock_offset, write_error: None })
     }
 

@@ -130,12 +130,8 @@ impl fmt::Display for Report {
         writeln!(f, "  writes     {writes:>12}")?;
         writeln!(f, "  errors     {errors:>12}")?;
         writeln!(f, "  unknown    {unknown:>12}")?;
-        let latencies = [
-            ("p50", self.p50_us),
-            ("p99", self.p99_us),
-            ("p99.9", self.p999_us),
-            ("max", self.max_us),
-        ];
+        let Self { p50_us, p99_us, p999_us, max_us, .. } = *self;
+        let latencies = [("p50", p50_us), ("p99", p99_us), ("p99.9", p999_us), ("max", max_us)];
         for (name, micros) in latencies {
             writeln!(f, "  {name:<10} {:>12.3} ms", micros_to_millis(micros))?;
         }

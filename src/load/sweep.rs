@@ -73,11 +73,8 @@ impl fmt::Display for RateResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { ops_per_s, p50_us, p99_us, p999_us, errors, unknown, .. } = self.report;
         let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(micros_to_millis);
-        write!(
-            f,
-            "{:>10} {ops_per_s:>13.0} {p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}",
-            self.rate
-        )?;
+        write!(f, "{:>10} {ops_per_s:>13.0} ", self.rate)?;
+        write!(f, "{p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}")?;
         if self.missed_target_rate() { f.write_str("  (falls behind)") } else { Ok(()) }
     }
 }

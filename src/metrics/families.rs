@@ -57,422 +57,240 @@ pub(crate) const METRIC_SECTIONS: &[(&str, &[MetricFamily])] = &[
 ];
 
 const NODE_METRICS: &[MetricFamily] = &[
-    gauge(
-        "sunstar_build_info",
-        "Always 1; the labels identify the node and its program",
-        Labelled(&["node", "cluster_id", "version"], build_info),
-    ),
-    gauge(
-        "sunstar_ready",
-        "1 if `/readyz` succeeds",
-        Node(|it| it.report.unready_reasons().is_empty().into()),
-    ),
-    gauge("sunstar_health_problems", "Current problems under each health rule", Health),
-    gauge("sunstar_map_epoch", "Epoch of the node's shard map", Node(|it| it.report.epoch.into())),
-    gauge(
-        "sunstar_cluster_version",
-        "Lowest cluster version among the node's replicas",
-        Node(|it| it.report.cluster_version().map(u64::from).into()),
-    ),
-    gauge(
-        "sunstar_disk_size_bytes",
-        "Size of the data directory's file system",
-        Node(|it| it.host.disk_space.map(|volume| volume.size).into()),
-    ),
+    gauge("sunstar_build_info", Labelled(&["node", "cluster_id", "version"], build_info))
+        .help("Always 1; the labels identify the node and its program"),
+    gauge("sunstar_ready", Node(|it| it.report.unready_reasons().is_empty().into()))
+        .help("1 if `/readyz` succeeds"),
+    gauge("sunstar_health_problems", Health).help("Current problems under each health rule"),
+    gauge("sunstar_map_epoch", Node(|it| it.report.epoch.into()))
+        .help("Epoch of the node's shard map"),
+    gauge("sunstar_cluster_version", Node(|it| it.report.cluster_version().map(u64::from).into()))
+        .help("Lowest cluster version among the node's replicas"),
+    gauge("sunstar_disk_size_bytes", Node(|it| it.host.disk_space.map(|disk| disk.size).into()))
+        .help("Size of the data directory's file system"),
     gauge(
         "sunstar_disk_available_bytes",
-        "Free space on the data directory's file system",
-        Node(|it| it.host.disk_space.map(|volume| volume.available).into()),
-    ),
-    gauge(
-        "sunstar_backup_age_seconds",
-        "Age of the newest cut of any backup that the cluster knows of",
-        Node(|it| {
-            it.report
-                .outlook
-                .as_ref()
-                .and_then(|outlook| backup_age_s(&outlook.backups, it.host.wall_time))
-                .into()
-        }),
-    ),
-    counter("process_cpu_seconds", "User and system CPU time", Node(|it| it.host.cpu_time.into())),
-    gauge(
-        "process_resident_memory_bytes",
-        "Resident memory",
-        Node(|it| it.host.resident_bytes.into()),
-    ),
-    gauge("process_max_fds", "Limit on open files", Node(|it| it.host.descriptors_max.into())),
+        Node(|it| it.host.disk_space.map(|disk| disk.available).into()),
+    )
+    .help("Free space on the data directory's file system"),
+    gauge("sunstar_backup_age_seconds", Node(backup_age))
+        .help("Age of the newest cut of any backup that the cluster knows of"),
+    counter("process_cpu_seconds", Node(|it| it.host.cpu_time.into()))
+        .help("User and system CPU time"),
+    gauge("process_resident_memory_bytes", Node(|it| it.host.resident_bytes.into()))
+        .help("Resident memory"),
+    gauge("process_max_fds", Node(|it| it.host.descriptors_max.into())).help("Limit on open files"),
     gauge(
         "process_start_time_seconds",
-        "Unix time at which the process started",
         Node(|it| Some(it.host.started_at.0 / 1_000_000).filter(|&at| at > 0).into()),
-    ),
+    )
+    .help("Unix time at which the process started"),
 ];
 
 const COMMAND_METRICS: &[MetricFamily] = &[
-    counter(
-        "sunstar_commands",
-        "Commands answered to clients of this node",
-        Labelled(&["protocol", "command", "outcome"], outcome_series),
-    ),
+    counter("sunstar_commands", Labelled(&["protocol", "command", "outcome"], outcome_series))
+        .help("Commands answered to clients of this node"),
     histogram(
         "sunstar_command_duration_seconds",
-        "Time from the arrival of an accepted command to its reply",
         Labelled(&["protocol", "command"], duration_series),
-    ),
-    counter(
-        "sunstar_command_errors",
-        "Errors of both protocols, without redirects",
-        Node(|it| it.command_stats.error_count().into()),
-    ),
-    counter(
-        "sunstar_redis_errors",
-        "Error replies to Redis clients, including redirects",
-        Labelled(&["code"], redis_errors),
-    ),
-    gauge(
-        "sunstar_redis_clients",
-        "Connected Redis clients",
-        CoreSum(|it| it.meters.redis_clients as u64),
-    ),
-    counter(
-        "sunstar_redis_keyspace_hits",
-        "Key lookups of Redis commands that found a key",
-        CoreSum(|it| it.meters.redis_commands.hits),
-    ),
-    counter(
-        "sunstar_redis_keyspace_misses",
-        "Key lookups of Redis commands that found none",
-        CoreSum(|it| it.meters.redis_commands.misses),
-    ),
-    counter(
-        "sunstar_cross_group_transactions",
-        "Transactions across groups that this node has led to their end",
-        CoreSum(|it| it.meters.txn_stats.committed),
-    ),
-    counter(
-        "sunstar_cross_group_reads",
-        "Reads of several groups that needed no hold",
-        CoreSum(|it| it.meters.txn_stats.reads),
-    ),
-    counter(
-        "sunstar_cross_group_conflicts",
-        "Times that such a transaction met a lock, or was taken for abandoned",
-        CoreSum(|it| it.meters.txn_stats.conflicts),
-    ),
-    counter(
-        "sunstar_cross_group_resolved",
-        "Times that this node has finished one that was abandoned or in doubt",
-        CoreSum(|it| it.meters.txn_stats.resolved_abandoned),
-    ),
-    gauge(
-        "sunstar_cross_group_held_slots",
+    )
+    .help("Time from the arrival of an accepted command to its reply"),
+    counter("sunstar_command_errors", Node(|it| it.command_stats.error_count().into()))
+        .help("Errors of both protocols, without redirects"),
+    counter("sunstar_redis_errors", Labelled(&["code"], redis_errors))
+        .help("Error replies to Redis clients, including redirects"),
+    gauge("sunstar_redis_clients", CoreSum(|it| it.meters.redis_clients as u64))
+        .help("Connected Redis clients"),
+    counter("sunstar_redis_keyspace_hits", CoreSum(|it| it.meters.redis_commands.hits))
+        .help("Key lookups of Redis commands that found a key"),
+    counter("sunstar_redis_keyspace_misses", CoreSum(|it| it.meters.redis_commands.misses))
+        .help("Key lookups of Redis commands that found none"),
+    counter("sunstar_cross_group_transactions", CoreSum(|it| it.meters.txn_stats.committed))
+        .help("Transactions across groups that this node has led to their end"),
+    counter("sunstar_cross_group_reads", CoreSum(|it| it.meters.txn_stats.reads))
+        .help("Reads of several groups that needed no hold"),
+    counter("sunstar_cross_group_conflicts", CoreSum(|it| it.meters.txn_stats.conflicts))
+        .help("Times that such a transaction met a lock, or was taken for abandoned"),
+    counter("sunstar_cross_group_resolved", CoreSum(|it| it.meters.txn_stats.resolved_abandoned))
+        .help("Times that this node has finished one that was abandoned or in doubt"),
+    gauge("sunstar_cross_group_held_slots", CoreSum(|it| it.meters.txn_stats.prepared_slots)).help(
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
-        CoreSum(|it| it.meters.txn_stats.prepared_slots),
     ),
-    gauge(
-        "sunstar_cross_group_oldest_hold_seconds",
-        "How long the oldest of these holds has been seen, in steps of half a second",
-        Node(oldest_prepared_txn_age),
-    ),
-    counter(
-        "sunstar_deduplicated_commands",
+    gauge("sunstar_cross_group_oldest_hold_seconds", Node(oldest_prepared_txn_age))
+        .help("How long the oldest of these holds has been seen, in steps of half a second"),
+    counter("sunstar_deduplicated_commands", CoreSum(|it| it.status.deduplicated)).help(
         "Retries answered from a session instead of executed again; every replica counts them",
-        CoreSum(|it| it.status.deduplicated),
     ),
-    counter(
-        "sunstar_dropped_clients",
-        "Clients closed because their buffers were too large",
-        CoreSum(|it| it.meters.dropped_clients),
-    ),
-    counter(
-        "sunstar_protocol_errors",
-        "Native and peer connections closed for malformed frames or a refused handshake",
-        CoreSum(|it| it.meters.protocol_errors),
-    ),
+    counter("sunstar_dropped_clients", CoreSum(|it| it.meters.dropped_clients))
+        .help("Clients closed because their buffers were too large"),
+    counter("sunstar_protocol_errors", CoreSum(|it| it.meters.protocol_errors))
+        .help("Native and peer connections closed for malformed frames or a refused handshake"),
 ];
 
 const DATA_METRICS: &[MetricFamily] = &[
-    gauge("sunstar_keys", "Keys in the groups that this node leads", LeaderSum(|it| it.keys)),
-    gauge(
-        "sunstar_expiring_keys",
-        "Keys with an expiry in the groups that this node leads",
-        LeaderSum(|it| it.expiring_keys),
-    ),
-    counter(
-        "sunstar_expired_keys",
-        "Keys that expired while this node led their group",
-        CoreSum(|it| it.status.expired_keys),
-    ),
-    counter(
-        "sunstar_evicted_keys",
-        "Keys that were evicted while this node led their group",
-        CoreSum(|it| it.status.evicted_keys),
-    ),
-    gauge(
-        "sunstar_sessions",
-        "Native sessions in the groups that this node leads",
-        LeaderSum(|it| it.sessions),
-    ),
-    gauge(
-        "sunstar_slots",
-        "Slots served by the groups that this node leads",
-        LeaderSum(|it| it.slots.into()),
-    ),
-    gauge(
-        "sunstar_slots_arriving",
-        "Slots that the groups led here are still to receive",
-        LeaderSum(|it| it.arriving as u64),
-    ),
-    gauge(
-        "sunstar_slots_leaving",
-        "Slots that the groups led here are still to give up",
-        LeaderSum(|it| it.leaving as u64),
-    ),
-    gauge(
-        "sunstar_replication_lag_entries",
-        "Most entries that a member of a group led here lacks",
-        Node(|it| {
-            it.report
-                .led_groups()
-                .flat_map(|(led, _)| &led.replicas)
-                .map(|it| it.lag)
-                .fold(0, u64::max)
-                .into()
-        }),
-    ),
-    counter(
-        "sunstar_divergences",
-        "State mismatches found between replicas",
-        CoreSum(|it| it.status.divergences),
-    ),
-    gauge(
-        "sunstar_slot_owners",
-        "Groups that own slots",
-        Node(|it| (it.report.keys.groups.len() as u64).into()),
-    ),
-    gauge(
-        "sunstar_spreading_forecast_percent",
-        "Inputs and result of the forecast by which gathered slots are spread",
-        Labelled(&["figure"], load_forecast_series),
-    ),
+    gauge("sunstar_keys", LeaderSum(|it| it.keys)).help("Keys in the groups that this node leads"),
+    gauge("sunstar_expiring_keys", LeaderSum(|it| it.expiring_keys))
+        .help("Keys with an expiry in the groups that this node leads"),
+    counter("sunstar_expired_keys", CoreSum(|it| it.status.expired_keys))
+        .help("Keys that expired while this node led their group"),
+    counter("sunstar_evicted_keys", CoreSum(|it| it.status.evicted_keys))
+        .help("Keys that were evicted while this node led their group"),
+    gauge("sunstar_sessions", LeaderSum(|it| it.sessions))
+        .help("Native sessions in the groups that this node leads"),
+    gauge("sunstar_slots", LeaderSum(|it| it.slots.into()))
+        .help("Slots served by the groups that this node leads"),
+    gauge("sunstar_slots_arriving", LeaderSum(|it| it.arriving as u64))
+        .help("Slots that the groups led here are still to receive"),
+    gauge("sunstar_slots_leaving", LeaderSum(|it| it.leaving as u64))
+        .help("Slots that the groups led here are still to give up"),
+    gauge("sunstar_replication_lag_entries", Node(replication_lag))
+        .help("Most entries that a member of a group led here lacks"),
+    counter("sunstar_divergences", CoreSum(|it| it.status.divergences))
+        .help("State mismatches found between replicas"),
+    gauge("sunstar_slot_owners", Node(|it| it.report.keys.groups.len().into()))
+        .help("Groups that own slots"),
+    gauge("sunstar_spreading_forecast_percent", Labelled(&["figure"], load_forecast_series))
+        .help("Inputs and result of the forecast by which gathered slots are spread"),
 ];
 
 const CORE_METRICS: &[MetricFamily] = &[
-    counter(
-        "sunstar_core_busy_seconds",
-        "CPU time without idle polling; its rate is the busy share",
-        Core(|it| it.meters.busy_time.into()),
-    ),
-    counter(
-        "sunstar_core_queued_seconds",
-        "Time in which the core had work and waited for a CPU",
-        Core(|it| it.meters.run_queue_time.into()),
-    ),
-    counter(
-        "sunstar_core_turns",
-        "Iterations of the event loop that had work",
-        Core(|it| it.status.turns.into()),
-    ),
-    counter(
-        "sunstar_core_stalls",
-        "Gaps of over a second between two timer ticks",
-        Core(|it| it.stalls.into()),
-    ),
-    counter(
-        "sunstar_core_system_calls",
-        "System calls that waited, accepted, moved bytes or woke a core",
-        Core(|it| it.system_calls.into()),
-    ),
-    counter(
-        "sunstar_core_messages",
-        "Messages sent to other cores of the node",
-        Core(|it| it.meters.messages_sent.into()),
-    ),
-    counter(
-        "sunstar_core_applied_commands",
-        "Commands applied, as leader or follower",
-        Core(|it| it.status.commands.into()),
-    ),
-    counter(
-        "sunstar_core_reads",
-        "Reads answered without the log",
-        Core(|it| it.status.reads.into()),
-    ),
-    gauge("sunstar_core_replicas", "Replicas hosted", Core(|it| it.status.groups.len().into())),
-    gauge(
-        "sunstar_core_leaders",
-        "Replicas that lead their group",
-        Core(|it| it.meters.led_groups.len().into()),
-    ),
-    gauge(
-        "sunstar_core_connections",
-        "Open connections with clients and nodes",
-        Core(|it| it.connections.into()),
-    ),
-    gauge(
-        "sunstar_core_queue_bytes",
-        "Waiting requests and unapplied entries",
-        Core(|it| it.status.under_way_bytes.into()),
-    ),
-    gauge(
-        "sunstar_core_queue_limit_bytes",
-        "Queue size at which requests are refused",
-        Core(|it| it.status.under_way_max.into()),
-    ),
-    gauge(
-        "sunstar_core_state_bytes",
-        "Memory for keys, values and sessions",
-        Core(|it| it.status.state_bytes.into()),
-    ),
-    gauge(
-        "sunstar_core_state_limit_bytes",
-        "The core's share of `--memory`, which follows its state",
-        Core(|it| it.status.memory_max.into()),
-    ),
-    gauge(
-        "sunstar_core_client_buffer_bytes",
-        "Partial requests and unsent replies",
-        Core(|it| it.client_buffers_bytes.into()),
-    ),
-    gauge(
-        "sunstar_core_link_buffer_bytes",
-        "Buffers to and from other nodes",
-        Core(|it| it.link_buffers_bytes.into()),
-    ),
-    gauge(
-        "sunstar_core_log_cache_bytes",
-        "Log entries held in memory",
-        Core(|it| it.status.entries_in_memory_bytes.into()),
-    ),
-    gauge(
-        "sunstar_core_log_size_bytes",
-        "Log segments in use",
-        Core(|it| it.status.log_size_bytes.into()),
-    ),
-    counter(
-        "sunstar_core_log_written_bytes",
-        "Bytes made durable in the log",
-        Core(|it| it.status.log_bytes.into()),
-    ),
+    counter("sunstar_core_busy_seconds", Core(|it| it.meters.busy_time.into()))
+        .help("CPU time without idle polling; its rate is the busy share"),
+    counter("sunstar_core_queued_seconds", Core(|it| it.meters.run_queue_time.into()))
+        .help("Time in which the core had work and waited for a CPU"),
+    counter("sunstar_core_turns", Core(|it| it.status.turns.into()))
+        .help("Iterations of the event loop that had work"),
+    counter("sunstar_core_stalls", Core(|it| it.stalls.into()))
+        .help("Gaps of over a second between two timer ticks"),
+    counter("sunstar_core_system_calls", Core(|it| it.system_calls.into()))
+        .help("System calls that waited, accepted, moved bytes or woke a core"),
+    counter("sunstar_core_messages", Core(|it| it.meters.messages_sent.into()))
+        .help("Messages sent to other cores of the node"),
+    counter("sunstar_core_applied_commands", Core(|it| it.status.commands.into()))
+        .help("Commands applied, as leader or follower"),
+    counter("sunstar_core_reads", Core(|it| it.status.reads.into()))
+        .help("Reads answered without the log"),
+    gauge("sunstar_core_replicas", Core(|it| it.status.groups.len().into()))
+        .help("Replicas hosted"),
+    gauge("sunstar_core_leaders", Core(|it| it.meters.led_groups.len().into()))
+        .help("Replicas that lead their group"),
+    gauge("sunstar_core_connections", Core(|it| it.connections.into()))
+        .help("Open connections with clients and nodes"),
+    gauge("sunstar_core_queue_bytes", Core(|it| it.status.under_way_bytes.into()))
+        .help("Waiting requests and unapplied entries"),
+    gauge("sunstar_core_queue_limit_bytes", Core(|it| it.status.under_way_max.into()))
+        .help("Queue size at which requests are refused"),
+    gauge("sunstar_core_state_bytes", Core(|it| it.status.state_bytes.into()))
+        .help("Memory for keys, values and sessions"),
+    gauge("sunstar_core_state_limit_bytes", Core(|it| it.status.memory_max.into()))
+        .help("The core's share of `--memory`, which follows its state"),
+    gauge("sunstar_core_client_buffer_bytes", Core(|it| it.client_buffers_bytes.into()))
+        .help("Partial requests and unsent replies"),
+    gauge("sunstar_core_link_buffer_bytes", Core(|it| it.link_buffers_bytes.into()))
+        .help("Buffers to and from other nodes"),
+    gauge("sunstar_core_log_cache_bytes", Core(|it| it.status.entries_in_memory_bytes.into()))
+        .help("Log entries held in memory"),
+    gauge("sunstar_core_log_size_bytes", Core(|it| it.status.log_size_bytes.into()))
+        .help("Log segments in use"),
+    counter("sunstar_core_log_written_bytes", Core(|it| it.status.log_bytes.into()))
+        .help("Bytes made durable in the log"),
     histogram(
         "sunstar_core_log_write_duration_seconds",
-        "Time until a log write is durable",
         Core(|it| it.meters.log_write_times.into()),
-    ),
+    )
+    .help("Time until a log write is durable"),
     counter(
         "sunstar_core_log_segment_wait_seconds",
-        "Time that the log waited for a new segment",
         Core(|it| Micros::from_millis(it.status.log_segment_wait_ms).into()),
-    ),
-    counter("sunstar_core_snapshots", "Snapshots written", Core(|it| it.status.snapshots.into())),
+    )
+    .help("Time that the log waited for a new segment"),
+    counter("sunstar_core_snapshots", Core(|it| it.status.snapshots.into()))
+        .help("Snapshots written"),
 ];
 
 const PEER_METRICS: &[MetricFamily] = &[
-    gauge("sunstar_peer_up", "1 if the other node is reachable", Peer(|it| it.up.into())),
-    counter(
-        "sunstar_peer_losses",
-        "Times that the other node became unreachable",
-        Peer(|it| it.losses.into()),
-    ),
-    gauge(
-        "sunstar_peer_round_trip_seconds",
-        "Duration of the last ping",
-        Peer(|it| it.round_trip.into()),
-    ),
-    gauge(
-        "sunstar_peer_clock_offset_seconds",
-        "How far the other node's clock is ahead",
-        Peer(|it| it.clock.filter(|_| it.up).into()),
-    ),
+    gauge("sunstar_peer_up", Peer(|it| it.up.into())).help("1 if the other node is reachable"),
+    counter("sunstar_peer_losses", Peer(|it| it.losses.into()))
+        .help("Times that the other node became unreachable"),
+    gauge("sunstar_peer_round_trip_seconds", Peer(|it| it.round_trip.into()))
+        .help("Duration of the last ping"),
+    gauge("sunstar_peer_clock_offset_seconds", Peer(|it| it.clock.filter(|_| it.up).into()))
+        .help("How far the other node's clock is ahead"),
 ];
 
 const SECURITY_METRICS: &[MetricFamily] = &[
-    gauge(
-        "sunstar_security_open",
-        "1 if the node listens beyond loopback without a password",
-        Node(|it| it.report.security.open.into()),
-    ),
+    gauge("sunstar_security_open", Node(|it| it.report.security.open.into()))
+        .help("1 if the node listens beyond loopback without a password"),
     gauge(
         "sunstar_certificate_expiry_timestamp_seconds",
-        "Unix time at which the certificate expires; absent without TLS",
         Node(|it| it.report.security.certificate_expires_at.into()),
-    ),
-    counter(
-        "sunstar_failed_logins",
-        "Logins with wrong credentials",
-        Node(|it| it.report.security.failed_logins.into()),
-    ),
-    counter(
-        "sunstar_denied_commands",
-        "Commands refused for lack of permission",
-        Node(|it| it.report.security.denied_commands.into()),
-    ),
-    counter(
-        "sunstar_failed_handshakes",
-        "Failed TLS handshakes",
-        Node(|it| it.report.security.failed_handshakes.into()),
-    ),
+    )
+    .help("Unix time at which the certificate expires; absent without TLS"),
+    counter("sunstar_failed_logins", Node(|it| it.report.security.failed_logins.into()))
+        .help("Logins with wrong credentials"),
+    counter("sunstar_denied_commands", Node(|it| it.report.security.denied_commands.into()))
+        .help("Commands refused for lack of permission"),
+    counter("sunstar_failed_handshakes", Node(|it| it.report.security.failed_handshakes.into()))
+        .help("Failed TLS handshakes"),
 ];
 
 const GROUP_METRICS: &[MetricFamily] = &[
-    gauge(
-        "sunstar_group_is_leader",
-        "1 if this replica leads",
-        Replica(|it| (it.role == "leader").into()),
-    ),
-    gauge(
-        "sunstar_group_has_leader",
-        "1 if this replica knows a leader",
-        Replica(|it| it.leader.is_some().into()),
-    ),
-    gauge("sunstar_group_term", "Raft term", Replica(|it| it.term.0.into())),
-    gauge(
-        "sunstar_group_last_index",
-        "Last entry appended; on the leader it grows by one per proposal",
-        Replica(|it| it.last_index.0.into()),
-    ),
-    gauge(
-        "sunstar_group_commit_index",
-        "Last entry known to be committed",
-        Replica(|it| it.commit_index.0.into()),
-    ),
-    gauge(
-        "sunstar_group_applied_index",
-        "Last entry applied",
-        Replica(|it| it.applied_index.0.into()),
-    ),
-    gauge(
-        "sunstar_group_snapshot_index",
-        "Last entry covered by a snapshot",
-        Replica(|it| it.snapshot_index.0.into()),
-    ),
-    gauge("sunstar_group_keys", "Keys held", Replica(|it| it.keys.into())),
-    gauge("sunstar_group_sessions", "Native sessions open", Replica(|it| it.sessions.into())),
-    gauge("sunstar_group_slots", "Slots served", Replica(|it| u64::from(it.slots).into())),
-    gauge(
-        "sunstar_group_slots_arriving",
-        "Slots still to receive",
-        Replica(|it| it.arriving.into()),
-    ),
-    gauge("sunstar_group_slots_leaving", "Slots still to give up", Replica(|it| it.leaving.into())),
-    gauge(
-        "sunstar_group_member_lag_entries",
-        "Entries that a member lacks; only on the leader",
-        Member(|it| it.lag.into()),
-    ),
+    gauge("sunstar_group_is_leader", Replica(|it| (it.role == "leader").into()))
+        .help("1 if this replica leads"),
+    gauge("sunstar_group_has_leader", Replica(|it| it.leader.is_some().into()))
+        .help("1 if this replica knows a leader"),
+    gauge("sunstar_group_term", Replica(|it| it.term.0.into())).help("Raft term"),
+    gauge("sunstar_group_last_index", Replica(|it| it.last_index.0.into()))
+        .help("Last entry appended; on the leader it grows by one per proposal"),
+    gauge("sunstar_group_commit_index", Replica(|it| it.commit_index.0.into()))
+        .help("Last entry known to be committed"),
+    gauge("sunstar_group_applied_index", Replica(|it| it.applied_index.0.into()))
+        .help("Last entry applied"),
+    gauge("sunstar_group_snapshot_index", Replica(|it| it.snapshot_index.0.into()))
+        .help("Last entry covered by a snapshot"),
+    gauge("sunstar_group_keys", Replica(|it| it.keys.into())).help("Keys held"),
+    gauge("sunstar_group_sessions", Replica(|it| it.sessions.into())).help("Native sessions open"),
+    gauge("sunstar_group_slots", Replica(|it| u64::from(it.slots).into())).help("Slots served"),
+    gauge("sunstar_group_slots_arriving", Replica(|it| it.arriving.into()))
+        .help("Slots still to receive"),
+    gauge("sunstar_group_slots_leaving", Replica(|it| it.leaving.into()))
+        .help("Slots still to give up"),
+    gauge("sunstar_group_member_lag_entries", Member(|it| it.lag.into()))
+        .help("Entries that a member lacks; only on the leader"),
 ];
 
-const fn counter(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
-    MetricFamily { name, help, kind: MetricType::Counter, source }
+/// A metric that still needs its help text.
+struct MetricBuilder {
+    name: &'static str,
+    kind: MetricType,
+    source: MetricSource,
 }
 
-const fn gauge(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
-    MetricFamily { name, help, kind: MetricType::Gauge, source }
+impl MetricBuilder {
+    const fn help(self, help: &'static str) -> MetricFamily {
+        MetricFamily { name: self.name, help, kind: self.kind, source: self.source }
+    }
 }
 
-const fn histogram(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
-    MetricFamily { name, help, kind: MetricType::Histogram, source }
+const fn counter(name: &'static str, source: MetricSource) -> MetricBuilder {
+    MetricBuilder { name, kind: MetricType::Counter, source }
+}
+
+const fn gauge(name: &'static str, source: MetricSource) -> MetricBuilder {
+    MetricBuilder { name, kind: MetricType::Gauge, source }
+}
+
+const fn histogram(name: &'static str, source: MetricSource) -> MetricBuilder {
+    MetricBuilder { name, kind: MetricType::Histogram, source }
+}
+
+fn backup_age(Sample { report, host, .. }: &Sample) -> MetricValue {
+    report.outlook.as_ref().and_then(|it| backup_age_s(&it.backups, host.wall_time)).into()
+}
+
+fn replication_lag(sample: &Sample) -> MetricValue {
+    let replicas = sample.report.led_groups().flat_map(|(led, _)| &led.replicas);
+    replicas.map(|it| it.lag).fold(0, u64::max).into()
 }
 
 fn load_forecast_series(sample: &Sample) -> Vec<Series> {

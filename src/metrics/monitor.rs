@@ -27,7 +27,7 @@ const EVENTS_MAX: usize = 50;
 pub(crate) const LISTED_ITEMS_MAX: usize = 8;
 
 /// The state from which a node's [`HealthDigest`] is built. It uses monotonic time, so clock changes do not affect it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Monitor {
     node: NodeId,
     redis_listeners: Vec<RedisListener>,
@@ -55,19 +55,7 @@ struct ActiveFinding {
 impl Monitor {
     /// Creates a monitor without any samples.
     pub fn new(node: NodeId) -> Self {
-        let (last_sample, recent_samples, findings, digest, command_rates, history, events) =
-            Default::default();
-        Self {
-            node,
-            redis_listeners: Vec::new(),
-            last_sample,
-            recent_samples,
-            findings,
-            digest,
-            command_rates,
-            history,
-            events,
-        }
+        Self { node, ..Self::default() }
     }
 
     /// Sets the Redis listeners that the node reports.

@@ -120,12 +120,12 @@ impl NativeCommandStats {
         let mut count = 1;
         for pair in pairs {
             if pair != run {
-                self.add_statuses(run, count, took);
+                self.add_statuses(run.0, run.1, count, took);
                 (run, count) = (pair, 0);
             }
             count += 1;
         }
-        self.add_statuses(run, count, took);
+        self.add_statuses(run.0, run.1, count, took);
     }
 
     /// Records `count` commands that have no individual status, using the `outcome` of their whole frame.
@@ -137,7 +137,7 @@ impl NativeCommandStats {
         }
     }
 
-    fn add_statuses(&mut self, (kind, status): (u8, u8), count: u64, elapsed: Micros) {
+    fn add_statuses(&mut self, kind: u8, status: u8, count: u64, elapsed: Micros) {
         let command = Command::Operation(kind);
         *self.results.entry((command, ResultCode::OperationStatus(status))).or_default() += count;
         self.durations.entry(command).or_default().record(elapsed, count);

@@ -57,10 +57,9 @@ impl UnservedSlots {
             count if count == groups.len() => "an unknown number of keys".to_owned(),
             _ => format!("at least {keys} keys"),
         };
-        let text = format!(
-            "{slots} of {SLOT_COUNT} slots with {keys_text} are not served ({})",
-            join_truncated(&groups)
-        );
+        let names = join_truncated(&groups);
+        let text =
+            format!("{slots} of {SLOT_COUNT} slots with {keys_text} are not served ({names})");
         (slots > 0).then_some(Self { groups, slots, keys, uncounted, text })
     }
 }

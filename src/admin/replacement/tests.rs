@@ -17,15 +17,11 @@ fn rejection_reason(refused: Result<Incarnation, GroupRefusal>) -> GroupError {
 fn sole_rejected_incarnation_is_chosen_and_several_need_a_name() {
     let third = Incarnation(0xC);
     assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW]), None), Ok(NEW));
-    assert_eq!(
-        rejection_reason(choose(&identity(OLD_DISK, 0, &[NEW, third]), None)),
-        GroupError::Invalid
-    );
+    let ambiguous = choose(&identity(OLD_DISK, 0, &[NEW, third]), None);
+    assert_eq!(rejection_reason(ambiguous), GroupError::Invalid);
     assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW, third]), Some(third)), Ok(third));
-    assert_eq!(
-        rejection_reason(choose(&identity(OLD_DISK, 0, &[NEW]), Some(third))),
-        GroupError::Invalid
-    );
+    let unknown = choose(&identity(OLD_DISK, 0, &[NEW]), Some(third));
+    assert_eq!(rejection_reason(unknown), GroupError::Invalid);
     assert_eq!(rejection_reason(choose(&identity(OLD_DISK, 0, &[]), None)), GroupError::NoChange);
     assert_eq!(choose(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
     assert_eq!(choose(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));

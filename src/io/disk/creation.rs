@@ -93,12 +93,8 @@ impl SegmentCreator {
                 }
             },
         )?;
-        Ok(Self {
-            log_bytes_written: Arc::default(),
-            pending: VecDeque::new(),
-            worker,
-            created_files,
-        })
+        let log_bytes_written = Arc::default();
+        Ok(Self { log_bytes_written, pending: VecDeque::new(), worker, created_files })
     }
 
     pub(super) fn record_log_write(&self, bytes: usize) {

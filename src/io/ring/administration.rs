@@ -39,7 +39,7 @@ impl Core {
             Query::Authorize(login, responder) => self.authorize_admin_request(login, responder),
             Query::BackupSource(responder) => responder.answer(self.export_source()),
             Query::EditUsers { author, edit, responder } => {
-                self.edit_users(UserEditOrigin::Admin(responder), (author, edit));
+                self.edit_users(UserEditOrigin::Admin(responder), author, edit);
             }
             Query::GetReloadJob(responder) => {
                 let reloader = self.node.config.reloader.clone();
@@ -140,10 +140,9 @@ impl Core {
     }
 
     pub(super) fn status_report(&mut self, detail: StatusDetail) -> CoreReport {
-        let slot_usage = if detail == StatusDetail::SlotUsage {
-            self.reactor.take_usage()
-        } else {
-            CoreUsage::default()
+        let slot_usage = match detail {
+            StatusDetail::SlotUsage => self.reactor.take_usage(),
+            StatusDetail::None | StatusDetail::StateHashes => CoreUsage::default(),
         };
         CoreReport {
             status: self.reactor.status(detail == StatusDetail::StateHashes),

@@ -102,9 +102,7 @@ impl Core {
         }
         let forbids =
             |role: Role| role.port().is_some_and(|port| !security.accepts_plaintext(port));
-        for token in
-            self.sockets.matching_tokens(|socket| socket.tls.is_none() && forbids(socket.role))
-        {
+        for token in self.sockets.matching_tokens(|it| it.tls.is_none() && forbids(it.role)) {
             self.close(token, &Ending::Superseded.into());
         }
         self.auth.acl.borrow_mut().set_login_policy(security.auth_policy);

@@ -121,9 +121,8 @@ impl Acceptor {
     ) -> Vec<(Port, DetachedSocket)> {
         let mut accepted = Vec::new();
         self.has_pending = skipped_port.is_some();
-        'listeners: for (port, listener) in
-            self.listeners.all().filter(|(port, _)| Some(*port) != skipped_port)
-        {
+        let listeners = self.listeners.all().filter(|(port, _)| Some(*port) != skipped_port);
+        'listeners: for (port, listener) in listeners {
             for _ in 0..ACCEPT_BATCH_MAX {
                 syscall_count::count_syscall();
                 match listener.accept() {

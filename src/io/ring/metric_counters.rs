@@ -64,9 +64,8 @@ impl Core {
     /// Records the gateway's attempt to connect to `address`, if that belongs to a node that is up.
     pub(super) fn record_dial_attempt(&mut self, connection: ConnectionId, address: &str) {
         let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);
-        if let Some((node, since)) =
-            node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)))
-        {
+        let reachable = node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)));
+        if let Some((node, since)) = reachable {
             self.metrics.dial_tracker.record_attempt(self.now, connection, node, since);
         }
     }

@@ -31,12 +31,8 @@ impl Core {
                 Output::Broadcast(update) => {
                     self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
-                Output::NodeUp(ReachedNode {
-                    node,
-                    incarnation,
-                    is_first_incarnation: is_first,
-                    smp,
-                }) => {
+                Output::NodeUp(ReachedNode { node, incarnation, is_first_incarnation, smp }) => {
+                    let is_first = is_first_incarnation;
                     self.step(Input::NodeUp { node, incarnation, is_first, smp });
                 }
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
@@ -51,10 +47,8 @@ impl Core {
 
     /// Stops serving a cluster that was probably bootstrapped by mistake, because another cluster lists this node as a
     /// member. Only the operator may discard data.
-    fn handle_rival_cluster(
-        &self,
-        rival @ RivalCluster { cluster, peer: caller, .. }: RivalCluster,
-    ) {
+    fn handle_rival_cluster(&self, rival: RivalCluster) {
+        let RivalCluster { cluster, peer: caller, .. } = rival;
         if rival.allows_start_over(self.node.is_first_start) {
             let cluster = format!("{:016x}", cluster.0);
             tracing::warn!(cluster, %caller, "the cluster exists already: this node starts over as its member");

@@ -106,10 +106,8 @@ impl Core {
         let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
         let permit = self.node.fd_permits.try_acquire(count, self.descriptor_budget());
         let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
-        Ok((
-            RdbExport::start(move || exporter(&source)).map_err(|error| error.to_string())?,
-            permit,
-        ))
+        let export = RdbExport::start(move || exporter(&source));
+        Ok((export.map_err(|error| error.to_string())?, permit))
     }
 
     /// The addresses and credentials with which a thread of this node reads the cluster.

@@ -216,22 +216,22 @@ impl Core {
     /// Serves a native client's frame or a Redis client's bytes, or delays them for batching.
     fn handle_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
-        let client = (token, socket.role);
-        if !self.batcher.try_delay_request(self.now, client, &mut socket.request_pattern, request) {
+        let (role, pattern) = (socket.role, &mut socket.request_pattern);
+        if !self.batcher.try_delay_request(self.now, (token, role), pattern, request) {
             self.serve_delayed_requests();
-            self.serve_request(client, request);
+            self.serve_request(token, role, request);
         }
     }
 
     pub(super) fn serve_delayed_requests(&mut self) {
         if !self.batcher.delayed_requests().is_empty() {
             let mut delayed = std::mem::take(self.batcher.delayed_requests());
-            delayed.drain(|client, request| self.serve_request(client, request));
+            delayed.drain(|(token, role), request| self.serve_request(token, role, request));
             *self.batcher.delayed_requests() = delayed;
         }
     }
 
-    fn serve_request(&mut self, (token, role): (Token, Role), request: &[u8]) {
+    fn serve_request(&mut self, token: Token, role: Role, request: &[u8]) {
         let connection = ConnectionId(token.0);
         match (role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {

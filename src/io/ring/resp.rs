@@ -100,7 +100,8 @@ impl Core {
                 self.mesh.send(CoreId(core), MeshMessage::ToGateway(Box::new(message)));
             }
             Output::EditUsers { ticket, request } if self.id == CoreId(0) => {
-                self.edit_users(UserEditOrigin::Gateway(self.id, ticket), *request);
+                let (author, edit) = *request;
+                self.edit_users(UserEditOrigin::Gateway(self.id, ticket), author, edit);
             }
             Output::EditUsers { ticket, request } => {
                 self.mesh.send(CoreId(0), MeshMessage::EditUsers { ticket, request });

@@ -315,7 +315,8 @@ impl Core {
             MeshMessage::RespClient(detached) => self.start_handshake(detached, Port::Resp),
             MeshMessage::SecurityUpdate(security) => self.apply_security(security),
             MeshMessage::EditUsers { ticket, request } => {
-                self.edit_users(UserEditOrigin::Gateway(from, ticket), *request);
+                let (author, edit) = *request;
+                self.edit_users(UserEditOrigin::Gateway(from, ticket), author, edit);
             }
             MeshMessage::UsersEdited { ticket, answer } => self.on_users_edited(ticket, answer),
             MeshMessage::PeerSocket(detached, from) => self.adopt_link(detached, from),
@@ -324,10 +325,8 @@ impl Core {
                 self.handle_peering_output();
             }
             MeshMessage::ToGateway(message) => {
-                let listener = self
-                    .resp
-                    .as_mut()
-                    .expect("only gateways with ports write, and all cores have one");
+                let reason = "only gateways with ports write, and all cores have one";
+                let listener = self.resp.as_mut().expect(reason);
                 listener.transport.gateway.on_message(from.0, *message, self.now);
             }
             MeshMessage::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),

@@ -29,11 +29,9 @@ impl Core {
             listener.transport.gateway.set_acl(&self.auth.acl);
         }
         for token in self.sockets.matching_tokens(|socket| socket.role == Role::Client) {
-            let renewed = self
-                .auth
-                .client_logins
-                .get(&token)
-                .and_then(|it| it.with_current_permissions(&self.auth.acl.borrow()));
+            let client = self.auth.client_logins.get(&token);
+            let renewed =
+                client.and_then(|it| it.with_current_permissions(&self.auth.acl.borrow()));
             match renewed {
                 Some(client) => _ = self.auth.client_logins.insert(token, client),
                 None => self.close(token, &CloseReason::UserRevoked),
@@ -148,7 +146,7 @@ impl Core {
     }
 
     /// Submits a change to the user table editor. Runs on core 0.
-    pub(super) fn edit_users(&mut self, requester: UserEditOrigin, (author, edit): (String, Edit)) {
+    pub(super) fn edit_users(&mut self, requester: UserEditOrigin, author: String, edit: Edit) {
         self.auth.user_editor.enqueue(requester, author, edit, self.now);
         self.drive_user_editor();
     }
@@ -190,10 +188,8 @@ impl Core {
         if self.auth.change_authors.len() > PENDING_REQUESTS_MAX {
             self.auth.change_authors.pop_first();
         }
-        self.ask_master(
-            UNUSED_REQUEST_ID,
-            MasterRequest::Attribute { group, author, is_withdrawn: false },
-        );
+        let request = MasterRequest::Attribute { group, author, is_withdrawn: false };
+        self.ask_master(UNUSED_REQUEST_ID, request);
     }
 
     /// Handles the response to an admin operation on core 0: completes a user table change, or tells the shard master

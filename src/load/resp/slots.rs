@@ -89,10 +89,9 @@ mod tests {
             |first, last, address: &str| SlotRange { first, last, address: address.to_owned() };
         let runs = vec![run(0, 99, "127.0.0.1:30001"), run(100, 16_383, "here:30002")];
         assert_eq!(parse_slots(SAMPLE_REPLY, "here:7000"), Ok(runs));
-        assert!(
-            (0..SAMPLE_REPLY.len())
-                .all(|end| parse_slots(&SAMPLE_REPLY[..end], "here:7000").is_err())
-        );
+        for end in 0..SAMPLE_REPLY.len() {
+            assert!(parse_slots(&SAMPLE_REPLY[..end], "here:7000").is_err());
+        }
         assert!(parse_slots(b"*1\r\n*1\r\n:0\r\n", "here:7000").is_err());
     }
 

@@ -77,12 +77,8 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Restart it with `--resp-addr`.",
         check: Check::Peer(|facts, peer| {
             let lacks = facts.report.redirects_redis && peer.up && !peer.serves_redis;
-            lacks.then(|| {
-                format!(
-                    "{} serves no Redis clients in cluster mode: other nodes forward to it",
-                    peer.node
-                )
-            })
+            let problem = "serves no Redis clients in cluster mode: other nodes forward to it";
+            lacks.then(|| format!("{} {problem}", peer.node))
         }),
     },
     REDIS_MODES_DIFFER,

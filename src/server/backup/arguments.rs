@@ -33,10 +33,8 @@ the command ends. If it is interrupted, run it again to continue.";
 /// Adds the arguments of `sunstar ctl backup` to `command`.
 pub fn backup_arguments(command: Command) -> Command {
     let follow = bool_flag("follow", "Keep running and add a cut every second, until interrupted");
-    command
-        .args([location_argument(), follow.conflicts_with("timeout")])
-        .args(rate_and_timeout_args())
-        .after_help(BACKUP_HELP)
+    let arguments = [location_argument(), follow.conflicts_with("timeout")];
+    command.args(arguments).args(rate_and_timeout_args()).after_help(BACKUP_HELP)
 }
 
 pub(super) fn rate_and_timeout_args() -> [Arg; 2] {
@@ -51,9 +49,8 @@ fn max_scratch_flag() -> Arg {
 }
 
 fn timeout_argument() -> Arg {
-    duration_flag("timeout")
-        .default_value("60")
-        .help("Give up if the store fails or is silent for this long")
+    let help = "Give up if the store fails or is silent for this long";
+    duration_flag("timeout").default_value("60").help(help)
 }
 
 /// Adds the arguments of `sunstar ctl restore` to `command`.
@@ -84,8 +81,7 @@ pub fn inspect_command() -> Command {
 pub fn list_command() -> Command {
     Command::new("backups")
         .about("List the backups in a schedule's location, newest first, without verifying them")
-        .arg(location_argument())
-        .arg(timeout_argument())
+        .args([location_argument(), timeout_argument()])
 }
 
 pub(super) fn backup_location(matches: &ArgMatches) -> &str {
@@ -117,9 +113,8 @@ pub(super) fn backup_size(matches: &ArgMatches, location: &str) -> Result<u64, F
 
 pub(super) fn restore_point_choice(matches: &ArgMatches) -> RestorePointSelector {
     let number = matches.get_one("cut").copied().map(RestorePointSelector::Number);
-    number
-        .or(matches.get_one("at").copied().map(RestorePointSelector::At))
-        .unwrap_or(RestorePointSelector::Newest)
+    let time = matches.get_one("at").copied().map(RestorePointSelector::At);
+    number.or(time).unwrap_or(RestorePointSelector::Newest)
 }
 
 pub(super) fn source_cluster(matches: &ArgMatches) -> Option<ClusterId> {

@@ -38,14 +38,14 @@ impl SlotFileIndex {
 
     /// Records that backup file number `part` holds a chunk of `slot`. Files must be added in ascending order.
     pub(super) fn add(&mut self, slot: Slot, part: u64, chunk_bytes: u64) {
-        let SlotFiles { bytes, file_ranges: part_ranges } = &mut self.0[slot.position()];
+        let SlotFiles { bytes, file_ranges } = &mut self.0[slot.position()];
         *bytes += chunk_bytes;
-        push_merged_range(part_ranges, part..part + 1);
-        if part_ranges.len() > FILE_RANGES_PER_SLOT_MAX {
-            let nearest = (1..part_ranges.len())
-                .min_by_key(|&at| part_ranges[at].start - part_ranges[at - 1].end);
+        push_merged_range(file_ranges, part..part + 1);
+        if file_ranges.len() > FILE_RANGES_PER_SLOT_MAX {
+            let nearest = (1..file_ranges.len())
+                .min_by_key(|&at| file_ranges[at].start - file_ranges[at - 1].end);
             let nearest = nearest.expect("there are several");
-            part_ranges[nearest - 1].end = part_ranges.remove(nearest).end;
+            file_ranges[nearest - 1].end = file_ranges.remove(nearest).end;
         }
     }
 

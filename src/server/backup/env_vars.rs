@@ -30,9 +30,8 @@ pub(super) fn read_env_vars(prefix: &str) -> Result<Vec<(String, String)>, Strin
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with(prefix))
         .collect();
-    check_env_vars(
-        variables.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
-    )?;
+    let borrowed = variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    check_env_vars(borrowed.collect())?;
     Ok(variables)
 }
 

@@ -50,10 +50,8 @@ pub fn export_command() -> Command {
         value_flag("backup", "DIR|URL", "Convert this backup instead of reading the cluster");
     let help = "Leave out function libraries, with which Redis 5 and 6 refuse the file";
     let without_functions = bool_flag("without-functions", help);
-    let for_redis_8_8 = bool_flag(
-        "for-redis-8.8",
-        "Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK",
-    );
+    let help = "Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK";
+    let for_redis_8_8 = bool_flag("for-redis-8.8", help);
     let help = "Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4";
     let for_valkey = bool_flag("for-valkey", help).conflicts_with("for-redis-8.8");
     admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
@@ -103,11 +101,8 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
 /// If the file cannot be produced.
 pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
     let make = || {
-        let (spool, point) = spool_from_cluster(
-            LinkPool::for_own_cluster(source),
-            RateLimit::Unlimited,
-            SYNC_EXPORT_TIMEOUT,
-        )?;
+        let links = LinkPool::for_own_cluster(source);
+        let (spool, point) = spool_from_cluster(links, RateLimit::Unlimited, SYNC_EXPORT_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(tmpdir_error)?;
         let dialect =
             RdbDialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };

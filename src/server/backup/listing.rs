@@ -24,10 +24,9 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
     let runs = BackupName::newest_first(&listing.backups);
-    let clusters: Vec<_> = reading::read_ids(&store, &runs)?
-        .iter()
-        .map(|run| run.cluster().map(|it| format!("{:016x}", it.0)))
-        .collect();
+    let stored = reading::read_ids(&store, &runs)?;
+    let clusters: Vec<_> =
+        stored.iter().map(|run| run.cluster().map(|it| format!("{:016x}", it.0))).collect();
     for (run, cluster) in runs.iter().zip(&clusters) {
         let (begun, location) = (run.date(), run.path_in(store.root()));
         let bytes = arguments::backup_size(matches, &location)?;

@@ -50,9 +50,8 @@ pub(super) fn sleep_until(time: Instant) {
 
 /// Returns the retry delay after failures that have lasted `failing`. Delays start at `least` and grow by 25 % each.
 pub(super) fn backoff(failing: Duration, least: Duration) -> Duration {
-    Backoff { first: least.into(), longest: BACKOFF_MAX.into() }
-        .after_failing(failing.into())
-        .into()
+    let backoff = Backoff { first: least.into(), longest: BACKOFF_MAX.into() };
+    backoff.after_failing(failing.into()).into()
 }
 
 /// Returns the current wall-clock time.

@@ -51,11 +51,8 @@ mod tests {
 
     #[test]
     fn default_rate_is_per_node_and_explicit_rate_is_total() {
-        let progress = Progress {
-            slots_left: 0,
-            full_copy_bytes: 30 * (32 << 20),
-            busiest_node_bytes: 32 << 20,
-        };
+        let (full_copy_bytes, busiest_node_bytes) = (30 * (32 << 20), 32 << 20);
+        let progress = Progress { slots_left: 0, full_copy_bytes, busiest_node_bytes };
         let rates = [None, Some(32 << 20), Some(0)].map(RateLimit::parse);
         assert_eq!(rates.map(|it| it.min_transfer_time(progress).as_secs()), [1, 30, 0]);
         assert_eq!(rates.map(RateLimit::bytes_per_fetch_max), [usize::MAX, 2 << 20, usize::MAX]);

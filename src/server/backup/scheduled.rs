@@ -73,9 +73,8 @@ impl BackupStores for WorkerClient {
         let rate_limit = RateLimit::parse(source.backup_rate);
         let options =
             BackupOptions { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
-        let (point, bytes) =
-            back_up_to_sink(links, WorkerUpload { worker: self, location }, options)
-                .map_err(|failure| failure.text)?;
+        let sink = WorkerUpload { worker: self, location };
+        let (point, bytes) = back_up_to_sink(links, sink, options).map_err(|it| it.text)?;
         Ok((point.time, bytes))
     }
 

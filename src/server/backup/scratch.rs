@@ -53,12 +53,9 @@ impl ScratchSpace {
 
     /// Records which slots the next backup file holds, and copies its chunks to the temporary file while they fit.
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
+        let file_number = self.file_checksums.len() as u64;
         for &(slot, piece) in &part.chunks {
-            self.files_by_slot.add(
-                slot,
-                self.file_checksums.len() as u64,
-                Spool::stored_size(piece),
-            );
+            self.files_by_slot.add(slot, file_number, Spool::stored_size(piece));
             self.needed_bytes += Spool::stored_size(piece);
             if self.is_within_limit() {
                 self.spool.push(slot, piece)?;

@@ -107,9 +107,8 @@ impl Spool {
         *chunk_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
-        buffer.push(
-            u8::try_from(slot.position() % SLOTS_PER_BUCKET).expect("a bucket has few slots"),
-        );
+        let position = slot.position() % SLOTS_PER_BUCKET;
+        buffer.push(u8::try_from(position).expect("a bucket has few slots"));
         buffer.extend_from_slice(piece);
         if size > BUFFER_BYTES { self.flush(bucket) } else { Ok(()) }
     }

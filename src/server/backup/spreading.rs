@@ -13,7 +13,9 @@ use sunstar_remote::master::MasterClient;
 
 use super::capacity::CapacityCheck;
 use super::progress::log;
-use super::slot_assignment::{self, FULL_UTILIZATION, SlotOwner};
+use super::slot_assignment::{
+    FULL_UTILIZATION, SlotOwner, balance_slots, current_slot_owners, peak_node_utilization,
+};
 
 /// The node memory utilization above which slots are spread up front, so that none migrates mid-restore.
 const SPREAD_SLOTS_THRESHOLD: u64 = FULL_UTILIZATION / 4 * 3;
@@ -32,9 +34,8 @@ pub(super) fn spread_slots(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let mut view = master.placement()?;
-    let is_automatic = [Layout::New, Layout::Gathered, Layout::Widened, Layout::Balanced]
-        .iter()
-        .any(|it| it.name() == capacity.initial_layout);
+    let automatic = [Layout::New, Layout::Gathered, Layout::Widened, Layout::Balanced];
+    let is_automatic = automatic.iter().any(|it| it.name() == capacity.initial_layout);
     // Move slots only if the placement policy would let the cluster move them automatically.
     let may_move = view.outlook.as_ref().map(|it| &it.policy).is_some_and(|policy| {
         let balances = policy.balances && capacity.initial_layout != Layout::Pinned.name();
@@ -65,13 +66,11 @@ fn rebalance(
     capacity: &CapacityCheck<'_>,
     share_max: u64,
 ) -> Option<Vec<SlotOwner>> {
-    let (present, capacities) =
-        (slot_assignment::current_slot_owners(view), capacity.node_capacities());
-    let peak = |owners: &[SlotOwner]| {
-        slot_assignment::peak_node_utilization(owners, capacity.slot_bytes, &capacities)
-    };
+    let (present, capacities) = (current_slot_owners(view), capacity.node_capacities());
+    let peak =
+        |owners: &[SlotOwner]| peak_node_utilization(owners, capacity.slot_bytes, &capacities);
     let before = Some(peak(&present)).filter(|&it| it > share_max)?;
-    let balanced = slot_assignment::balance_slots(&present, capacity.slot_bytes, &capacities)?;
+    let balanced = balance_slots(&present, capacity.slot_bytes, &capacities)?;
     let improves =
         peak(&balanced).saturating_add(UTILIZATION_GAIN_MIN) <= before || !capacity.fits(&present);
     (improves && capacity.fits(&balanced)).then_some(balanced)
@@ -80,8 +79,7 @@ fn rebalance(
 /// Returns how many groups to add so that all nodes hold equally many replicas, if the backup can fit only that way.
 /// Nodes that joined while the slots were kept in few groups hold no replicas.
 fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
-    let (present, capacities) =
-        (slot_assignment::current_slot_owners(view), capacity.node_capacities());
+    let (present, capacities) = (current_slot_owners(view), capacity.node_capacities());
     if capacity.fits(&present) || rebalance(view, capacity, FULL_UTILIZATION).is_some() {
         return None;
     }

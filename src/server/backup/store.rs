@@ -176,11 +176,8 @@ impl Store {
             None => store.list_objects(),
         });
         listed.map_err(|error| {
-            let remedy = if error.is_transient() {
-                RETRY_HINT
-            } else {
-                "check the location and the credentials"
-            };
+            let check_hint = "check the location and the credentials";
+            let remedy = if error.is_transient() { RETRY_HINT } else { check_hint };
             Failure::general(format!("{}; {remedy}", error.cause))
         })
     }

@@ -60,11 +60,8 @@ impl Uploads {
                     // Wait for all uploads before reporting the failure, because the backup may be deleted next.
                     self.in_flight.drain(..).for_each(|it| drop(it.join()));
                 })?;
-            let window = if took < SLOW_UPLOAD_THRESHOLD {
-                self.concurrency + 1
-            } else {
-                self.concurrency / 2
-            };
+            let is_fast = took < SLOW_UPLOAD_THRESHOLD;
+            let window = if is_fast { self.concurrency + 1 } else { self.concurrency / 2 };
             self.concurrency = window.clamp(1, CONCURRENCY_MAX);
             stored += bytes;
         }
@@ -102,14 +99,13 @@ impl BackupFileSink for Uploads {
 
 #[cfg(test)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
     use crate::store_retry::RetryPolicy;
 
     /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
-    fn upload_test_files(
-        directory: &tempfile::TempDir,
-        order: UploadOrder,
-    ) -> (Result<u64, String>, u64) {
+    fn upload_test_files(directory: &TempDir, order: UploadOrder) -> (Result<u64, String>, u64) {
         let location = directory.path().to_str().unwrap();
         let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX));
         let mut uploads = Uploads::new(store.unwrap(), order);

@@ -119,10 +119,8 @@ impl Config {
                 let fits =
                     |found: &Superblock| identity_hash.initial_group_count(found.cluster).is_some();
                 let (cluster, group_count) = match read_identity(data_dir).filter(fits) {
-                    Some(found) => (
-                        found.cluster,
-                        if found.initial_group_count == 0 { 0 } else { group_count },
-                    ),
+                    Some(found) if found.initial_group_count == 0 => (found.cluster, 0),
+                    Some(found) => (found.cluster, group_count),
                     None => (identity_hash.derived_id(group_count), group_count),
                 };
                 ClusterInfo { cluster, group_count, shard_map }

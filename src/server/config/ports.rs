@@ -62,10 +62,8 @@ fn check_ports_not_swapped(
     first: &InitialCluster,
     layers: &Layers,
 ) -> Result<(), ConfigError> {
-    let ports = (node.client_addr.port(), node.peer_addr.port());
     let own = first.nodes.iter().filter(|other| other.id == node.node);
-    let Some(exchanged) = own.chain(&first.nodes).find(|node| has_swapped_ports(node, ports))
-    else {
+    let Some(exchanged) = own.chain(&first.nodes).find(|it| has_swapped_ports(it, node)) else {
         return Ok(());
     };
     let NodeInfo { id, client_address, peer_address } = exchanged;
@@ -88,7 +86,8 @@ fn ip_covers(one: IpAddr, other: IpAddr) -> bool {
     one == other || one.is_unspecified() && (one.is_ipv6() || other.is_ipv4())
 }
 
-fn has_swapped_ports(node: &NodeInfo, (client, peer): (u16, u16)) -> bool {
+fn has_swapped_ports(node: &NodeInfo, config: &NodeConfig) -> bool {
+    let (client, peer) = (config.client_addr.port(), config.peer_addr.port());
     let port = |address: &str| address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     client != peer
         && port(&node.peer_address) == Some(client)

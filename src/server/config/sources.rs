@@ -74,11 +74,8 @@ fn setting_flag(setting: &'static Setting) -> Arg {
         help = format!("{help} [default: {}]", setting.default);
     }
     let long_help = format!("{help} [env: {}]", setting.env_variable());
-    let arg = Arg::new(setting.flag)
-        .long(setting.flag)
-        .value_name(setting.placeholder)
-        .help(help)
-        .long_help(long_help);
+    let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.placeholder);
+    let arg = flag.help(help).long_help(long_help);
     match setting.field.kind() {
         TomlType::Boolean => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         TomlType::Text | TomlType::List | TomlType::Integer => arg,

@@ -31,18 +31,8 @@ pub fn command() -> Command {
         .subcommands(plan::commands())
         .subcommands([
             change_command("join", "Add groups and give them an even share of the slots")
-                .arg(
-                    number_flag("groups", "COUNT")
-                        .value_parser(clap::value_parser!(u64).range(1..))
-                        .default_value("1")
-                        .help("Number of groups to add"),
-                )
-                .arg(
-                    number_flag("lanes", "COUNT")
-                        .value_parser(clap::value_parser!(u64).range(1..))
-                        .default_value("1")
-                        .help("Leaders per new group, each on a different node; clients can write to any of them"),
-                ),
+                .arg(count_flag("groups", "Number of groups to add"))
+                .arg(count_flag("lanes", "Leaders per new group, each on a different node; clients can write to any of them")),
             change_command("leave", "Move all slots of these groups to the other groups")
                 .arg(required_arg("groups", "GROUP,…", "Such as g5,g6")),
             admin_command("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
@@ -94,11 +84,9 @@ fn status_command() -> Command {
 
 fn user_command() -> Command {
     let name = required_arg("name", "NAME", "The user");
-    let rules = Arg::new("rules")
-        .value_name("RULE")
-        .num_args(0..)
-        .allow_hyphen_values(true)
-        .help("Rules of ACL SETUSER, such as on '~app:*' +@read; they come after all options");
+    let help = "Rules of ACL SETUSER, such as on '~app:*' +@read; they come after all options";
+    let rules =
+        Arg::new("rules").value_name("RULE").num_args(0..).allow_hyphen_values(true).help(help);
     let help = "After the rules, give the user the password in this file";
     let password = value_flag("new-password-file", "FILE", help);
     parent_command("user", "List and change the cluster's users")
@@ -107,6 +95,11 @@ fn user_command() -> Command {
             admin_command("set", "Create or change a user").args([&name, &rules, &password]),
         )
         .subcommand(admin_command("delete", "Delete a user and close its connections").arg(name))
+}
+
+fn count_flag(name: &'static str, help: &'static str) -> Arg {
+    let positive = clap::value_parser!(u64).range(1..);
+    number_flag(name, "COUNT").value_parser(positive).default_value("1").help(help)
 }
 
 fn epoch_arg() -> Arg {
@@ -143,10 +136,8 @@ fn move_command() -> Command {
     let half = value_flag("half-of", "GROUP", help);
     let to = value_flag("to", "GROUP", "The destination group").required(true);
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
-    change_command("move", "Move slots to a group")
-        .args([slots, half, to])
-        .group(which)
-        .after_help(MOVE_HELP)
+    let command = change_command("move", "Move slots to a group");
+    command.args([slots, half, to]).group(which).after_help(MOVE_HELP)
 }
 
 const MOVE_HELP: &str = "\
@@ -187,23 +178,18 @@ fn group_commands() -> Command {
     let nodes = required_arg("nodes", "NODE,…", "Nodes, such as n4,n5,n6");
     let learner =
         bool_flag("learner", "Add it as a learner, which receives the log but does not vote");
+    let about_members = "Show the leader, voters and learners, with their replication progress";
+    let about_set = "Make these nodes the voters, in one change, once they have caught up";
     parent_command("group", "Show or change the members of a group, through any node")
         .after_help(GROUP_HELP)
         .subcommands([
-            group_command(
-                "members",
-                "Show the leader, voters and learners, with their replication progress",
-            ),
+            group_command("members", about_members),
             group_change_command("add", "Add a node; it becomes a voter once it has caught up")
                 .args([group_node_arg(), learner, force_flag()]),
             group_change_command("remove", "Remove a node from the group").arg(group_node_arg()),
             group_change_command("promote", "Make a learner a voter once it has caught up")
                 .arg(group_node_arg()),
-            group_change_command(
-                "set",
-                "Make these nodes the voters, in one change, once they have caught up",
-            )
-            .args([nodes, force_flag()]),
+            group_change_command("set", about_set).args([nodes, force_flag()]),
             group_change_command("transfer", "Transfer leadership to a voter")
                 .arg(group_node_arg()),
         ])

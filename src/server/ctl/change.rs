@@ -162,10 +162,8 @@ impl ChangeCommand {
             }
             // The shard master's own group sends no progress reports, so query its members directly.
             let meta = &view.meta;
-            let settled = self
-                .master
-                .members(meta.group)
-                .is_ok_and(|it| has_exact_voters(&it, &meta.members));
+            let members = self.master.members(meta.group);
+            let settled = members.is_ok_and(|it| has_exact_voters(&it, &meta.members));
             (!settled)
                 .then(|| format!("{} is moving to {}", meta.group, format_nodes(&meta.members)))
         })
@@ -256,10 +254,8 @@ fn parse_group(text: &str) -> Result<GroupId, Failure> {
 fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec<slot_runs::Run>> {
     let known = view.groups.iter().find(|placed| placed.group == group);
     let placed = known.ok_or_else(|| {
-        invalid_request_error(
-            &format!("there is no {group}"),
-            "`sunstar ctl groups` lists the groups",
-        )
+        let remedy = "`sunstar ctl groups` lists the groups";
+        invalid_request_error(&format!("there is no {group}"), remedy)
     })?;
     let half = slot_runs::upper_half(&placed.slots);
     if half.is_empty() {

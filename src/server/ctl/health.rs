@@ -209,17 +209,14 @@ impl HealthCommand {
 
     /// Adds the status of each node in `--admin-addr`, and the problems that it shows.
     fn with_node_statuses(&self, mut findings: HealthReport) -> HealthReport {
-        let mut ignored: Vec<_> = findings
-            .drained_nodes
-            .iter()
-            .map(|it| host_of(&it.client_address).to_owned())
-            .collect();
+        let drained = findings.drained_nodes.iter();
+        let mut ignored: Vec<_> =
+            drained.map(|it| host_of(&it.client_address).to_owned()).collect();
         for address in &self.master.addresses {
             let answer = status::fetch_status(address, false);
             // A drained node may be down, so ignore one silent address on its host (the shard map has no admin addresses).
-            if let Some(at) =
-                ignored.iter().position(|it| answer.is_err() && it == host_of(address))
-            {
+            let position = ignored.iter().position(|it| answer.is_err() && it == host_of(address));
+            if let Some(at) = position {
                 ignored.swap_remove(at);
                 continue;
             }
@@ -248,10 +245,8 @@ impl HealthReport {
 
     /// Suggests balancing for memory problems if another node has free memory, which the reporting node cannot know.
     fn advise_balancing(&self, problems: &mut [Problem]) {
-        let mut memory_problems: Vec<_> = problems
-            .iter_mut()
-            .filter(|it| MEMORY_HEALTH_RULES.contains(&it.rule.as_str()))
-            .collect();
+        let is_about_memory = |it: &&mut Problem| MEMORY_HEALTH_RULES.contains(&it.rule.as_str());
+        let mut memory_problems: Vec<_> = problems.iter_mut().filter(is_about_memory).collect();
         let has_room = |node| memory_problems.iter().all(|it| !it.nodes.contains(node));
         if self.balanceable_nodes.iter().any(has_room) {
             for problem in &mut memory_problems {
@@ -329,10 +324,8 @@ impl HealthReport {
         let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.root_cause_lines());
         let mut text = if as_json {
             let reported = |fail| {
-                self.reported_problems
-                    .iter()
-                    .filter(move |it| fails_health_check(it) == fail)
-                    .map(format_problem)
+                let problems = self.reported_problems.iter();
+                problems.filter(move |it| fails_health_check(it) == fail).map(format_problem)
             };
             let reasons: Vec<_> =
                 finding_messages(&self.detected).into_iter().chain(reported(true)).collect();
@@ -433,12 +426,9 @@ fn check_group(
 ) -> Vec<Finding> {
     let wanted = view.outlook.as_ref().map_or(DEFAULT_REPLICAS, |it| it.policy.replicas.into());
     let target_replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
+    let target_members = &placed.members;
     match members {
-        Ok(members) => rules::check_group(&LedGroup {
-            members,
-            target_members: &placed.members,
-            target_replicas,
-        }),
+        Ok(members) => rules::check_group(&LedGroup { members, target_members, target_replicas }),
         Err(error) => {
             let message = format!("{} has no leader that answers: {}", placed.group, error.text());
             vec![rules::NO_LEADER.finding(placed.group, message)]
@@ -531,9 +521,8 @@ mod tests {
         let problems = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
         assert_eq!(problems(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
         assert!(problems(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
-        assert!(
-            problems(Ok(group_members(&[1, 2], TOLERATED_LAG + 1)))[1].contains("n2 lacks 1001")
-        );
+        let lagging = group_members(&[1, 2], TOLERATED_LAG + 1);
+        assert!(problems(Ok(lagging))[1].contains("n2 lacks 1001"));
         let no_response = Err(AdminError::NoResponse("a:1: nobody".to_owned()));
         assert!(problems(no_response)[0].contains("no leader"));
         let mut one_down = group_members(&[1, 2], 0);
@@ -613,9 +602,8 @@ mod tests {
                 nodes: vec![NodeId(node)],
                 ..rule.finding(node, "it is full".to_owned()).to_problem()
             };
-            let balance_candidates = balanceable_nodes(&view, &[(1, true), (2, true)]);
-            let findings =
-                HealthReport { balanceable_nodes: balance_candidates, ..HealthReport::default() };
+            let balanceable_nodes = balanceable_nodes(&view, &[(1, true), (2, true)]);
+            let findings = HealthReport { balanceable_nodes, ..HealthReport::default() };
             let shown =
                 findings.with_node_problems(full.iter().map(problem).collect()).render(false);
             shown.text.contains("--balance on")

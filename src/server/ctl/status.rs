@@ -50,25 +50,17 @@ fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
     }
 }
 
+const NODE_COLUMNS: [&str; 9] =
+    ["NODE", "READY", "CORES", "GROUPS", "LEADS", "COMMANDS", "READS", "STATE BYTES", "STALLS"];
+const GROUP_COLUMNS: [&str; 10] =
+    ["GROUP", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APPLIED", "KEYS", "STATE HASH", "CORE"];
+const LANE_COLUMNS: [&str; 6] =
+    ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
+
 fn render_tables(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
-    let headings =
-        ["NODE", "READY", "CORES", "GROUPS", "LEADS", "COMMANDS", "READS", "STATE BYTES", "STALLS"];
-    let mut nodes = vec![row_from_strs(headings)];
-    let mut groups = vec![row_from_strs([
-        "GROUP",
-        "NODE",
-        "ROLE",
-        "LEADER",
-        "TERM",
-        "COMMIT",
-        "APPLIED",
-        "KEYS",
-        "STATE HASH",
-        "CORE",
-    ])];
-    let headings =
-        ["LANE", "AS SEEN BY", "LEADER", "FRONTIER", "BEHIND BY MS", "ENTRIES THAT WAIT"];
-    let mut lanes = vec![row_from_strs(headings)];
+    let mut nodes = vec![NODE_COLUMNS.map(str::to_owned)];
+    let mut groups = vec![GROUP_COLUMNS.map(str::to_owned)];
+    let mut lanes = vec![LANE_COLUMNS.map(str::to_owned)];
     let (mut refused, mut errors) = (String::new(), String::new());
     for (_, answer) in answers {
         match answer {
@@ -106,10 +98,6 @@ fn key_placement_note<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option
 const CLOCK_SKEW_MAX_US: u64 = 10_000;
 
 type Row<const N: usize = 9> = [String; N];
-
-fn row_from_strs<const N: usize>(texts: [&str; N]) -> Row<N> {
-    texts.map(str::to_owned)
-}
 
 /// Returns a sort key that orders rows by group, then by lane (one of a group's Raft logs).
 fn group_sort_key<const N: usize>(row: &Row<N>) -> (u32, u32) {

@@ -125,9 +125,9 @@ fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     if !policy.zones.is_empty() {
         let zones =
             view.nodes.iter().map(|it| policy.zones.get(&it.node).map_or("-", String::as_str));
-        rows.iter_mut()
-            .zip(["ZONE"].into_iter().chain(zones))
-            .for_each(|(row, zone)| row.push(zone.to_owned()));
+        for (row, zone) in rows.iter_mut().zip(["ZONE"].into_iter().chain(zones)) {
+            row.push(zone.to_owned());
+        }
     }
     format!("epoch {}\n\n{}", view.epoch, render(&rows))
 }
@@ -142,9 +142,9 @@ fn node_state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str 
 }
 
 pub(super) fn groups_table(view: &PlacementView) -> String {
-    let mut rows = vec![header_row(&[
-        "GROUP", "STATE", "SLOTS", "MEMBERS", "TO LEAD", "EPOCH", "ARRIVING", "LEAVING",
-    ])];
+    let headings =
+        ["GROUP", "STATE", "SLOTS", "MEMBERS", "TO LEAD", "EPOCH", "ARRIVING", "LEAVING"];
+    let mut rows = vec![header_row(&headings)];
     for group in all_groups(view) {
         let state = if group.group == view.meta.group {
             "shard master"

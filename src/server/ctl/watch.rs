@@ -25,11 +25,9 @@ impl CommandOutput {
 }
 
 pub(super) fn watch_flag() -> Arg {
-    duration_flag("watch")
-        .num_args(0..=1)
-        .require_equals(true)
-        .default_missing_value("2")
-        .help("Refresh at this interval (default 2) until interrupted")
+    let flag =
+        duration_flag("watch").help("Refresh at this interval (default 2) until interrupted");
+    flag.num_args(0..=1).require_equals(true).default_missing_value("2")
 }
 
 pub(crate) fn watch_interval(matches: &ArgMatches) -> Option<Duration> {
@@ -43,7 +41,7 @@ pub(crate) fn print_or_watch(
 ) -> ExitCode {
     let is_screen = std::io::stdout().is_terminal();
     loop {
-        let CommandOutput { text, error: trouble, code } = render();
+        let CommandOutput { text, error, code } = render();
         let (clear, mut out) =
             (if interval.is_some() && is_screen { CLEAR_SCREEN } else { "" }, std::io::stdout());
         // Flush so that a pipe's reader gets the output now. A closed pipe is not an error.
@@ -54,8 +52,8 @@ pub(crate) fn print_or_watch(
             }
             written => written.is_ok(),
         };
-        if let Some(trouble) = trouble {
-            eprintln!("sunstar: {trouble}");
+        if let Some(error) = error {
+            eprintln!("sunstar: {error}");
         }
         let Some(interval) = interval.filter(|_| is_read) else { return ExitCode::from(code) };
         sleep(interval);

@@ -50,9 +50,9 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let done = run_cluster(&folder, options, &mut nodes, &mut interrupt);
     node::stop_nodes(&mut nodes, &mut interrupt);
     if !folder.is_temporary() && done.is_ok() {
+        let path = folder.path().display();
         eprintln!(
-            "The data is kept in {0}; restart the cluster with `sunstar dev --dir {0}`.",
-            folder.path().display()
+            "The data is kept in {path}; restart the cluster with `sunstar dev --dir {path}`."
         );
     } else if !folder.is_temporary() && !nodes.is_empty() {
         eprintln!("The nodes' files are kept in {}.", folder.path().display());

@@ -14,6 +14,8 @@ pub(crate) fn command() -> Command {
     let entries =
         bool_flag(ENTRIES_ARG, "List what each batch holds: entries, hard states, restarts");
     let per_core = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
+    let about_sessions =
+        "Show the sessions in each group's newest snapshot, and the requests logged after it";
     parent_command("inspect", "Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
         .subcommands([
@@ -24,11 +26,7 @@ pub(crate) fn command() -> Command {
             per_core("log", "Show log segments, batches, and each group's entries in them")
                 .arg(entries),
             per_core("snapshot", "Show each snapshot's group, log position and contents"),
-            per_core(
-                "sessions",
-                "Show the sessions in each group's newest snapshot, and the requests logged after \
-             it",
-            ),
+            per_core("sessions", about_sessions),
         ])
 }
 

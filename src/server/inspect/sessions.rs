@@ -72,19 +72,16 @@ fn add_snapshot_sessions(part: &mut Section, found: Option<DecodedSnapshot>) {
 }
 
 fn sessions_table(machine: &Machine) -> Table {
-    let row = |session: SessionSummary| -> Vec<Value> {
+    let row = |SessionSummary { id, last_use, lowest_sequence, result_count }| -> Vec<Value> {
         vec![
-            session.id.to_string().into(),
-            session.last_use.0.into(),
-            session.lowest_sequence.0.into(),
-            session.result_count.into(),
+            id.to_string().into(),
+            last_use.0.into(),
+            lowest_sequence.0.into(),
+            result_count.into(),
         ]
     };
-    Table {
-        name: "sessions_open",
-        columns: &["session", "last_use", "lowest_sequence", "results"],
-        rows: machine.session_summaries().map(row).collect(),
-    }
+    let columns = &["session", "last_use", "lowest_sequence", "results"];
+    Table { name: "sessions_open", columns, rows: machine.session_summaries().map(row).collect() }
 }
 
 /// Counts of the requests in the log entries after the snapshot.

@@ -7,7 +7,7 @@ use sunstar_cli::failure::Failure;
 
 use super::location::{Filter, InspectPath, file_name, read_file};
 use super::report::{Report, Section};
-use crate::base::NodeId;
+use crate::base::{GroupId, NodeId};
 use crate::kv::{Machine, RestoreError, Restorer};
 use crate::wal::{SnapshotHeader, read_snapshot};
 
@@ -36,7 +36,7 @@ pub(super) struct DecodedSnapshot {
 pub(super) fn decode_snapshot(bytes: &[u8], part: &mut Section) -> Option<DecodedSnapshot> {
     let (header, chunks) = read_snapshot(bytes).inspect_err(|error| part.add_damage(error)).ok()?;
     let state_machine =
-        restore_state_machine(&header, &chunks).inspect_err(|error| part.add_damage(error));
+        restore_state_machine(header.group, &chunks).inspect_err(|error| part.add_damage(error));
     Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
 }
 
@@ -78,11 +78,8 @@ pub(super) fn add_log_position(part: &mut Section, header: &SnapshotHeader) {
     part.add_field("term", header.term.0);
 }
 
-fn restore_state_machine(
-    header: &SnapshotHeader,
-    chunks: &[&[u8]],
-) -> Result<Machine, RestoreError> {
-    let mut restore = Restorer::new(header.group);
+fn restore_state_machine(group: GroupId, chunks: &[&[u8]]) -> Result<Machine, RestoreError> {
+    let mut restore = Restorer::new(group);
     for chunk in chunks {
         restore.read_chunk(chunk)?;
     }

@@ -68,10 +68,8 @@ pub(super) fn empty_stream_command(key: &[u8], state: &StreamState) -> Vec<u8> {
     };
     let mut stream = Collection::new(Type::Stream);
     stream.push(&StreamId::ZERO.to_bytes(), &StreamId::ZERO.to_bytes());
-    stream.set_stream_state(StreamState {
-        groups: state.groups.iter().map(bare).collect(),
-        ..StreamState::default()
-    });
+    let groups = state.groups.iter().map(bare).collect();
+    stream.set_stream_state(StreamState { groups, ..StreamState::default() });
     call_of([&b"RESTORE"[..], key, b"0", &payload::dump_collection(&stream)])
 }
 

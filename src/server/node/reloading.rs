@@ -100,10 +100,8 @@ impl SettingsReloader {
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.auth_policy.initial_password.is_some()
             && security.auth_policy.initial_password.is_none();
-        fixed
-            .chain(overridden)
-            .chain(is_password_gone.then(UnappliedSetting::password_ignored))
-            .collect()
+        let password = is_password_gone.then(UnappliedSetting::password_ignored);
+        fixed.chain(overridden).chain(password).collect()
     }
 }
 

@@ -71,13 +71,9 @@ impl AdminError {
     /// If the field is missing.
     pub fn require_cluster_v5<T>(part: Option<T>) -> Result<T, Self> {
         part.ok_or_else(|| {
-            let (message, remedy) =
-                ("this needs version 5 of the cluster", "finish the upgrade of all nodes");
-            Self::Refused(GroupRefusal {
-                reason: GroupError::Refused,
-                message: message.into(),
-                remedy: remedy.into(),
-            })
+            let message = "this needs version 5 of the cluster".to_owned();
+            let remedy = "finish the upgrade of all nodes".to_owned();
+            Self::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
         })
     }
 

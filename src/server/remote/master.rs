@@ -26,10 +26,8 @@ const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 /// Defines a subcommand with `--admin-addr` and `--output`.
 pub fn admin_command(name: &'static str, about: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .arg(admin_addr_flag("Admin addresses; the first that answers is used"))
-        .arg(output_flag())
+    let addresses = admin_addr_flag("Admin addresses; the first that answers is used");
+    Command::new(name).about(about).args([addresses, output_flag()])
 }
 
 /// Returns the `--admin-addr` flag.

@@ -23,12 +23,8 @@ pub struct NodeStatus {
 impl NodeStatus {
     /// Returns the highest cluster version among the node's replicas, if it has any.
     pub fn version(&self) -> Option<ClusterVersion> {
-        let cores = self.json["cores"].as_array()?.iter();
-        let replicas = cores.filter_map(|core| core["groups"].as_array()).flatten();
-        replicas
-            .filter_map(|it| u8::try_from(it["version"].as_u64()?).ok())
-            .max()
-            .map(ClusterVersion)
+        let versions = self.groups().filter_map(|it| u8::try_from(it["version"].as_u64()?).ok());
+        versions.max().map(ClusterVersion)
     }
 }
 
@@ -39,10 +35,8 @@ impl NodeStatus {
 pub fn fetch_status(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
     let fail = |cause: String| AdminError::NoResponse(format!("{address}: {cause}"));
-    let ready =
-        http::get(address, "/readyz", REQUEST_TIMEOUT).map_err(|error| fail(error.to_string()))?;
-    let status =
-        http::get(address, path, REQUEST_TIMEOUT).map_err(|error| fail(error.to_string()))?;
+    let get = |path| http::get(address, path, REQUEST_TIMEOUT).map_err(|it| fail(it.to_string()));
+    let (ready, status) = (get("/readyz")?, get(path)?);
     if status.code != 200 {
         return Err(AdminError::from_status(address, &status, &format!(" to {path}")));
     }
@@ -60,10 +54,9 @@ pub fn cluster_mismatch<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> 
             members.entry(cluster).or_default().push(format!("n{}", json["node"]));
         }
     }
-    let clusters: Vec<String> = members
-        .iter()
-        .map(|(cluster, nodes)| format!("{} to {cluster}", nodes.join(",")))
-        .collect();
+    let describe =
+        |(cluster, nodes): (&str, Vec<String>)| format!("{} to {cluster}", nodes.join(","));
+    let clusters: Vec<String> = members.into_iter().map(describe).collect();
     (clusters.len() > 1).then(|| {
         format!(
             "the nodes belong to different clusters: {}. Check --admin-addr. If a node has founded a cluster \

@@ -95,9 +95,7 @@ mod tests {
     #[test]
     fn a_new_cluster_gets_time_to_adopt_its_version() {
         let mut refusals = 0..2;
-        assert_eq!(
-            detect_version(|_| Ok(refusals.next().is_some())).unwrap(),
-            ClusterVersion::NEWEST
-        );
+        let version = detect_version(|_| Ok(refusals.next().is_some())).unwrap();
+        assert_eq!(version, ClusterVersion::NEWEST);
     }
 }

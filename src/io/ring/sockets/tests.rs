@@ -104,11 +104,8 @@ fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
                 assert_eq!(table.wait_for_input(*token).unwrap(), (token.0 + round).to_le_bytes());
             }
         }
-        assert_eq!(
-            table.sockets.buffer_totals.client_bytes(),
-            0,
-            "an idle connection holds nothing"
-        );
+        let buffered = table.sockets.buffer_totals.client_bytes();
+        assert_eq!(buffered, 0, "an idle connection holds nothing");
     });
 }
 

@@ -92,9 +92,8 @@ fn execute_operation(
     Ok(match operation {
         StoreOperation::Name => {
             let runs = Store::list_location(location, retries)?.backups;
-            BackupName::next_after(&runs, &format_time(wall_time()), fastrand::u32(..))
-                .path_in(location)
-                .into()
+            let name = BackupName::next_after(&runs, &format_time(wall_time()), fastrand::u32(..));
+            name.path_in(location).into()
         }
         StoreOperation::Write { number, packs } => {
             if number == 0 {

@@ -107,9 +107,8 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
     let visited = spool.stream_slots(|_, round| {
         totals.extend((round.digest() != 0).then(|| (round.key_count(), round.digest())));
-        with_tmpdir_hint(
-            round.write(&mut found, CLOCK_OFFSET_MS, |key| disputed.push(key.to_vec())),
-        )
+        let written = round.write(&mut found, CLOCK_OFFSET_MS, |key| disputed.push(key.to_vec()));
+        with_tmpdir_hint(written)
     });
     assert!(visited.is_ok());
     assert_eq!(totals, [(content.key_count(), content.digest())]);

@@ -6,7 +6,7 @@ use sunstar_base::decimal;
 use sunstar_commands::{Command, Id};
 use sunstar_rdb::Value;
 
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 use crate::options::DatabaseFilter;
 use crate::skipped::{SkipReason, SkippedItem};
 use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
@@ -50,8 +50,8 @@ impl PendingChanges {
     pub(super) fn record_command(
         &mut self,
         command: &[Vec<u8>],
-        keys: impl FnOnce() -> Result<Vec<Vec<u8>>, LiveError>,
-    ) -> Result<bool, LiveError> {
+        keys: impl FnOnce() -> LiveResult<Vec<Vec<u8>>>,
+    ) -> LiveResult<bool> {
         self.command_bytes += command.iter().map(Vec::len).sum::<usize>();
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let unsupported = || {
@@ -78,11 +78,9 @@ impl PendingChanges {
                 self.record_set(key, value, Some(number(expiry)?));
             }
             (Some(Id::MSET), pairs) => {
-                pairs
-                    .as_chunks()
-                    .0
-                    .iter()
-                    .for_each(|[key, value]| self.record_set(key, value, None));
+                for [key, value] in pairs.as_chunks::<2>().0 {
+                    self.record_set(key, value, None);
+                }
             }
             (Some(Id::DEL | Id::UNLINK), keys) => {
                 for key in keys {
@@ -140,10 +138,8 @@ impl PendingChanges {
         if let Some(database) = self.databases.find(database) {
             self.key_states.insert((database, key.to_vec()), state);
         } else if state != Some(KeyState::Absent) {
-            self.skipped.push(SkippedItem {
-                reason: SkipReason::OtherDatabase(database),
-                name: key.to_vec(),
-            });
+            let reason = SkipReason::OtherDatabase(database);
+            self.skipped.push(SkippedItem { reason, name: key.to_vec() });
         }
     }
 }
@@ -152,14 +148,14 @@ impl PendingChanges {
 mod tests {
     use super::*;
 
-    fn parse_changes(stream: &str) -> Result<PendingChanges, LiveError> {
+    fn parse_changes(stream: &str) -> LiveResult<PendingChanges> {
         parse_filtered_changes(DatabaseFilter(Some(0)), stream)
     }
 
     fn parse_filtered_changes(
         imported: DatabaseFilter,
         stream: &str,
-    ) -> Result<PendingChanges, LiveError> {
+    ) -> LiveResult<PendingChanges> {
         let mut changes = PendingChanges::new(imported);
         for line in stream.split("; ") {
             let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
@@ -186,10 +182,8 @@ mod tests {
         assert!(changes.flushed_dbs.is_empty());
         let keys: Vec<_> = changes.key_states.into_keys().collect();
         assert_eq!(keys, [(0, b"c".into()), (0, b"d".into())]);
-        assert_eq!(
-            changes.skipped,
-            [SkippedItem { reason: SkipReason::OtherDatabase(1), name: b"a".into() }]
-        );
+        let reason = SkipReason::OtherDatabase(1);
+        assert_eq!(changes.skipped, [SkippedItem { reason, name: b"a".into() }]);
     }
 
     #[test]

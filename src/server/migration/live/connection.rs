@@ -11,7 +11,7 @@ use sunstar_tls::Stream;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::endpoint::Endpoint;
-use super::error::{LiveError, is_command_denied};
+use super::error::{LiveError, LiveResult, is_command_denied};
 use super::replies::ReplyReader;
 
 pub(super) struct Connection {
@@ -29,7 +29,7 @@ pub(super) const DUMP_BYTES_MAX: usize = 2 << 30;
 pub(super) const REPLY_DEPTH_MAX: usize = 16;
 
 impl Connection {
-    pub(super) fn open(endpoint: &Endpoint) -> Result<Self, LiveError> {
+    pub(super) fn open(endpoint: &Endpoint) -> LiveResult<Self> {
         let socket = connect(endpoint)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(IDLE_TIMEOUT))?;
@@ -53,14 +53,14 @@ impl Connection {
     }
 
     /// Runs a command that must succeed.
-    pub(super) fn call(&mut self, command: &[&str]) -> Result<Reply, LiveError> {
+    pub(super) fn call(&mut self, command: &[&str]) -> LiveResult<Reply> {
         match self.try_call(command)? {
             error @ Reply::Error(_) => Err(LiveError::bad_reply(command[0], &error)),
             reply => Ok(reply),
         }
     }
 
-    pub(super) fn call_for_text(&mut self, command: &[&str]) -> Result<String, LiveError> {
+    pub(super) fn call_for_text(&mut self, command: &[&str]) -> LiveResult<String> {
         match self.call(command)? {
             Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             other => Err(LiveError::bad_reply(command[0], &other)),
@@ -68,7 +68,7 @@ impl Connection {
     }
 
     /// Returns a section of `INFO`, or an empty string if `INFO` is denied.
-    pub(super) fn info(&mut self, section: &str) -> Result<String, LiveError> {
+    pub(super) fn info(&mut self, section: &str) -> LiveResult<String> {
         match self.try_call(&["INFO", section])? {
             Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             reply if is_command_denied(&reply) => Ok(String::new()),
@@ -77,16 +77,13 @@ impl Connection {
     }
 
     /// Returns the settings that match `pattern`, or none if `CONFIG GET` is denied.
-    pub(super) fn config_get(
-        &mut self,
-        pattern: &str,
-    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, LiveError> {
+    pub(super) fn config_get(&mut self, pattern: &str) -> LiveResult<BTreeMap<Vec<u8>, Vec<u8>>> {
         self.config_get_count += 1;
         let words = into_strings(self.try_call(&["CONFIG", "GET", pattern])?).unwrap_or_default();
         Ok(words.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect())
     }
 
-    pub(super) fn try_call(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Reply, LiveError> {
+    pub(super) fn try_call(&mut self, command: &[impl AsRef<[u8]>]) -> LiveResult<Reply> {
         self.queue(command);
         self.send()?;
         self.receive()
@@ -100,24 +97,24 @@ impl Connection {
         }
     }
 
-    pub(super) fn send(&mut self) -> Result<(), LiveError> {
+    pub(super) fn send(&mut self) -> LiveResult<()> {
         self.reply_reader.input.get_mut().write_all(&self.send_buffer)?;
         self.send_buffer.clear();
         Ok(self.reply_reader.input.get_mut().flush()?)
     }
 
     /// Reads a reply. Truncates a longer string to [`LONG_VALUE_MAX`] + 1 bytes, so that it still counts as too large.
-    pub(super) fn receive(&mut self) -> Result<Reply, LiveError> {
+    pub(super) fn receive(&mut self) -> LiveResult<Reply> {
         self.reply_reader.read_value(REPLY_DEPTH_MAX, LONG_VALUE_MAX)
     }
 
     /// Reads a reply to `DUMP`, which is truncated only at [`DUMP_BYTES_MAX`].
-    pub(super) fn receive_dump(&mut self) -> Result<Reply, LiveError> {
+    pub(super) fn receive_dump(&mut self) -> LiveResult<Reply> {
         self.reply_reader.read_value(1, DUMP_BYTES_MAX)
     }
 
     /// Returns whether data is available to read, waiting for at most `timeout`.
-    pub(super) fn has_input(&mut self, timeout: Duration) -> Result<bool, LiveError> {
+    pub(super) fn has_input(&mut self, timeout: Duration) -> LiveResult<bool> {
         use ErrorKind::{Interrupted, WouldBlock};
         if !self.reply_reader.input.buffer().is_empty() {
             return Ok(true);
@@ -137,7 +134,7 @@ impl Connection {
     }
 
     /// Reads the next non-empty line.
-    pub(super) fn read_line(&mut self) -> Result<String, LiveError> {
+    pub(super) fn read_line(&mut self) -> LiveResult<String> {
         self.reply_reader.read_line()
     }
 

@@ -7,7 +7,7 @@ use sunstar_base::decimal;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 use super::topology::{Role, info_field};
 
 /// The `min-replicas-to-write` from which the source counts as deliberately read-only (*fenced*) for the cutover. No
@@ -41,7 +41,7 @@ impl CutoverMonitor {
         source: &mut Connection,
         endpoint: &Endpoint,
         role: Role,
-    ) -> Result<Self, LiveError> {
+    ) -> LiveResult<Self> {
         let info = if role == Role::Replica { source.info("replication")? } else { String::new() };
         let (primary, endpoint) = (connect_to_primary(&info, endpoint), endpoint.clone());
         Ok(Self { role, primary, has_lost_primary: false, endpoint, awaited_offset: None })
@@ -51,7 +51,7 @@ impl CutoverMonitor {
     pub(super) fn manual_cutover_reason(
         &mut self,
         source: &mut Connection,
-    ) -> Result<Option<&'static str>, LiveError> {
+    ) -> LiveResult<Option<&'static str>> {
         let (connection, refusal) = match (self.role, &mut self.primary) {
             (Role::Primary, _) => (source, "refuses CONFIG GET"),
             (_, Some(primary)) => (primary, "is a replica whose primary refuses CONFIG GET"),
@@ -65,7 +65,7 @@ impl CutoverMonitor {
         &mut self,
         source: &mut Connection,
         finish: bool,
-    ) -> Result<CaughtUpPhase, LiveError> {
+    ) -> LiveResult<CaughtUpPhase> {
         let unfenced = if finish { CaughtUpPhase::Finished } else { CaughtUpPhase::Following };
         let goal_of = |primary: &mut Connection| {
             rejects_writes(primary)
@@ -117,7 +117,7 @@ fn replication_offsets(primary: &str, replica: &str) -> Option<(u64, u64)> {
 }
 
 /// Returns whether `min-replicas-*` makes the primary reject writes, or `None` if unknown. A max lag of 0 disables it.
-fn rejects_writes(primary: &mut Connection) -> Result<Option<bool>, LiveError> {
+fn rejects_writes(primary: &mut Connection) -> LiveResult<Option<bool>> {
     let settings = primary.config_get("min-replicas-*")?;
     let number = |name: &str| decimal::read(settings.get(name.as_bytes())?);
     let both = number("min-replicas-to-write").zip(number("min-replicas-max-lag"));

@@ -9,6 +9,8 @@ use sunstar_client::Reply;
 use super::endpoint::Endpoint;
 use super::error_code::ErrorCode;
 
+pub(super) type LiveResult<T> = Result<T, LiveError>;
+
 #[derive(Debug)]
 pub(super) enum LiveError {
     /// A temporary error that reconnecting may fix.

@@ -9,7 +9,7 @@ use sunstar_rdb::{TypeName, Value, payload};
 
 use super::changes::KeyState;
 use super::connection::{Connection, DUMP_BYTES_MAX};
-use super::error::{LiveError, is_command_denied};
+use super::error::{LiveError, LiveResult, is_command_denied};
 use super::error_code::ErrorCode;
 use crate::report::unix_time_ms;
 use crate::target::BATCH_BYTES_MAX;
@@ -36,13 +36,13 @@ const DUMMY_KEY: &str = "sunstar:import";
 const ASSUMED_COLLECTION_BYTES: usize = 16 << 10;
 
 impl KeyFetcher {
-    pub(super) fn new(mut source: Connection) -> Result<Self, LiveError> {
+    pub(super) fn new(mut source: Connection) -> LiveResult<Self> {
         let has_pexpiretime = !is_command_denied(&source.try_call(&["PEXPIRETIME", DUMMY_KEY])?);
         Ok(Self { source, has_pexpiretime, selected_database: 0 })
     }
 
     /// Fails if the source denies a command that [`fetch`](Self::fetch) needs. Other errors, such as `MOVED`, are ignored.
-    pub(super) fn check_permissions(&mut self, selects: bool) -> Result<(), LiveError> {
+    pub(super) fn check_permissions(&mut self, selects: bool) -> LiveResult<()> {
         let on_key =
             ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()].map(|it| [it, DUMMY_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
@@ -55,7 +55,7 @@ impl KeyFetcher {
         Ok(())
     }
 
-    pub(super) fn select_database(&mut self, database: u64) -> Result<(), LiveError> {
+    pub(super) fn select_database(&mut self, database: u64) -> LiveResult<()> {
         if self.selected_database != database {
             self.source.call(&["SELECT", &database.to_string()])?;
             self.selected_database = database;
@@ -67,8 +67,8 @@ impl KeyFetcher {
         &mut self,
         database: u8,
         keys: &[&[u8]],
-        mut visit: impl FnMut(&[u8], KeyState) -> Result<(), LiveError>,
-    ) -> Result<(), LiveError> {
+        mut visit: impl FnMut(&[u8], KeyState) -> LiveResult<()>,
+    ) -> LiveResult<()> {
         self.select_database(database.into())?;
         let probes = self.fetch_key_info(keys)?;
         let (mut first, mut bytes) = (0, 0);
@@ -86,7 +86,7 @@ impl KeyFetcher {
         Ok(())
     }
 
-    fn fetch_key_info(&mut self, keys: &[&[u8]]) -> Result<Vec<KeyInfo>, LiveError> {
+    fn fetch_key_info(&mut self, keys: &[&[u8]]) -> LiveResult<Vec<KeyInfo>> {
         for key in keys {
             self.source.queue(&[b"STRLEN", *key]);
         }
@@ -104,11 +104,7 @@ impl KeyFetcher {
         Ok(probes)
     }
 
-    fn find_collections(
-        &mut self,
-        keys: &[&[u8]],
-        probes: &mut [KeyInfo],
-    ) -> Result<(), LiveError> {
+    fn find_collections(&mut self, keys: &[&[u8]], probes: &mut [KeyInfo]) -> LiveResult<()> {
         let others: Vec<_> =
             keys.iter().zip(probes).filter(|(_, it)| matches!(it, KeyInfo::OtherType)).collect();
         for (key, _) in &others {
@@ -142,7 +138,7 @@ impl KeyFetcher {
         0
     }
 
-    fn receive_key_state(&mut self, probe: KeyInfo, asked_ms: i64) -> Result<KeyState, LiveError> {
+    fn receive_key_state(&mut self, probe: KeyInfo, asked_ms: i64) -> LiveResult<KeyState> {
         let value = match probe {
             KeyInfo::String(_) => {
                 return self.receive_string().and_then(|it| self.read_expiry(it, asked_ms));
@@ -165,7 +161,7 @@ impl KeyFetcher {
         Ok(KeyState::Present { value, expiry_ms: None })
     }
 
-    fn receive_string(&mut self) -> Result<Option<Value>, LiveError> {
+    fn receive_string(&mut self) -> LiveResult<Option<Value>> {
         match self.source.receive()? {
             Reply::Bulk(value) => Ok(Some(Value::String(value))),
             reply if reply == Reply::Null || is_wrong_type(&reply) => Ok(None),
@@ -173,7 +169,7 @@ impl KeyFetcher {
         }
     }
 
-    fn receive_collection(&mut self) -> Result<Option<Value>, LiveError> {
+    fn receive_collection(&mut self) -> LiveResult<Option<Value>> {
         match self.source.receive_dump()? {
             Reply::Bulk(bytes) if bytes.len() > DUMP_BYTES_MAX => Ok(Some(Value::TooLarge)),
             Reply::Bulk(bytes) => {
@@ -185,7 +181,7 @@ impl KeyFetcher {
     }
 
     /// Reads the reply with a key's expiry, and combines it with `value` into the key's state.
-    fn read_expiry(&mut self, value: Option<Value>, asked_ms: i64) -> Result<KeyState, LiveError> {
+    fn read_expiry(&mut self, value: Option<Value>, asked_ms: i64) -> LiveResult<KeyState> {
         let expiry_ms = match self.source.receive()? {
             Reply::Integer(-2) => return Ok(KeyState::Absent),
             Reply::Integer(-1) => None,

@@ -19,7 +19,7 @@ use sunstar_rdb::Item;
 use super::changes::{KeyState, PendingChanges};
 use super::connection::{Connection, IDLE_TIMEOUT};
 use super::cutover::{CaughtUpPhase, CutoverMonitor, manual_cutover_hint};
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 use super::fetch::KeyFetcher;
 use super::key_positions::KeyPositions;
 use super::replication::{ReplicationLink, StreamPosition, read_items, tmpdir_error};
@@ -109,6 +109,12 @@ enum ImportPass {
     CheckAndWrite,
 }
 
+impl ImportPass {
+    fn phase(self) -> ImportPhase {
+        if self == Self::Checking { ImportPhase::Checking } else { ImportPhase::Copying }
+    }
+}
+
 pub(super) struct Follower<'a> {
     job: &'a ImportJob,
     shard_index: usize,
@@ -173,7 +179,7 @@ impl Follower<'_> {
     }
 
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
-    fn replicate_with_retries(&mut self) -> Result<(), LiveError> {
+    fn replicate_with_retries(&mut self) -> LiveResult<()> {
         let (mut changes, mut last_cause) =
             (PendingChanges::new(self.job.filter.databases), String::new());
         loop {
@@ -197,7 +203,7 @@ impl Follower<'_> {
         }
     }
 
-    fn replicate(&mut self, changes: &mut PendingChanges) -> Result<(), LiveError> {
+    fn replicate(&mut self, changes: &mut PendingChanges) -> LiveResult<()> {
         let mut cutover = self.preflight_check()?;
         if self.uses_scan {
             return self.import_by_scan(&mut cutover);
@@ -229,7 +235,7 @@ impl Follower<'_> {
     }
 
     /// Validates the source primary before requesting a snapshot, and estimates its number of keys.
-    fn preflight_check(&mut self) -> Result<CutoverMonitor, LiveError> {
+    fn preflight_check(&mut self) -> LiveResult<CutoverMonitor> {
         let mut fetcher = self.open_fetcher()?;
         let source = &mut fetcher.source;
         self.verify_source(source)?;
@@ -245,9 +251,8 @@ impl Follower<'_> {
         self.status.keys_expected =
             databases.selected().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.job.may_write.load(Ordering::Relaxed) {
-            fetcher.check_permissions(
-                databases.selected().any(|it| it != 0 && keys_in(it).is_some()),
-            )?;
+            let selects = databases.selected().any(|it| it != 0 && keys_in(it).is_some());
+            fetcher.check_permissions(selects)?;
         }
         Ok(cutover)
     }
@@ -256,7 +261,7 @@ impl Follower<'_> {
         &mut self,
         cutover: &mut CutoverMonitor,
         source: &mut Connection,
-    ) -> Result<(), LiveError> {
+    ) -> LiveResult<()> {
         let reason = cutover.manual_cutover_reason(source)?;
         self.status.needs_manual_cutover = reason.is_some();
         if std::mem::replace(&mut self.cutover_warning, reason) != reason
@@ -275,7 +280,7 @@ impl Follower<'_> {
         &mut self,
         cutover: &mut CutoverMonitor,
         source: &mut Connection,
-    ) -> Result<CaughtUpPhase, LiveError> {
+    ) -> LiveResult<CaughtUpPhase> {
         let had_lost_primary = cutover.has_lost_primary;
         let goal =
             cutover.caught_up_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
@@ -286,7 +291,7 @@ impl Follower<'_> {
     }
 
     /// Records the start of a full copy of the source. Fails with `message` if there have been too many in a row.
-    fn begin_copy(&mut self, message: &str) -> Result<(), LiveError> {
+    fn begin_copy(&mut self, message: &str) -> LiveResult<()> {
         self.full_sync_count += 1;
         if self.full_sync_count > FULL_SYNCS_MAX {
             return Err(LiveError::SourceChanged(message.to_owned()));
@@ -294,7 +299,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn copy_snapshot(&mut self, link: &mut ReplicationLink) -> Result<(), LiveError> {
+    fn copy_snapshot(&mut self, link: &mut ReplicationLink) -> LiveResult<()> {
         self.begin_copy(
             "it keeps dropping the import before it has caught up: raise its \
              client-output-buffer-limit for replicas, and import again with --flush",
@@ -324,10 +329,7 @@ impl Follower<'_> {
     }
 
     /// Validates the snapshot while spooling it to a file. Returns the file once all primaries' snapshots are accepted.
-    fn spool_and_validate(
-        &mut self,
-        link: &mut ReplicationLink,
-    ) -> Result<BufReader<File>, LiveError> {
+    fn spool_and_validate(&mut self, link: &mut ReplicationLink) -> LiveResult<BufReader<File>> {
         let mut file = tempfile::tempfile().map_err(tmpdir_error)?;
         let copy = BufWriter::with_capacity(SPOOL_BUFFER_BYTES, &file);
         link.read_snapshot(copy, |item| self.handle_snapshot_item(item, ImportPass::Checking))?;
@@ -340,10 +342,7 @@ impl Follower<'_> {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
-    fn await_write_approval(
-        &mut self,
-        mut on_wait: impl FnMut(&mut Self),
-    ) -> Result<(), LiveError> {
+    fn await_write_approval(&mut self, mut on_wait: impl FnMut(&mut Self)) -> LiveResult<()> {
         self.target.finish_acl_checks()?;
         self.enter_phase(ImportPhase::ReadyToWrite);
         while !self.job.may_write.load(Ordering::Relaxed) {
@@ -362,15 +361,11 @@ impl Follower<'_> {
         }
     }
 
-    fn handle_snapshot_item(&mut self, item: Item, pass: ImportPass) -> Result<(), LiveError> {
+    fn handle_snapshot_item(&mut self, item: Item, pass: ImportPass) -> LiveResult<()> {
         self.idle_since = self.clock.now();
         if self.idle_since.since(self.progress_reported_at) > BATCH_INTERVAL.into() {
             self.progress_reported_at = self.idle_since;
-            self.enter_phase(if pass == ImportPass::Checking {
-                ImportPhase::Checking
-            } else {
-                ImportPhase::Copying
-            });
+            self.enter_phase(pass.phase());
         }
         let skip = match self.job.filter.select_item(item)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
@@ -403,7 +398,7 @@ impl Follower<'_> {
         link: &mut ReplicationLink,
         changes: &mut PendingChanges,
         cutover: &mut CutoverMonitor,
-    ) -> Result<(), LiveError> {
+    ) -> LiveResult<()> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.should_stop.load(Ordering::Relaxed) {
             let goal = self.caught_up_phase(cutover, &mut fetcher.source)?;
@@ -421,9 +416,8 @@ impl Follower<'_> {
                 if self.is_silent_for(IDLE_TIMEOUT)
                     && self.clock.now().since(started) > IDLE_TIMEOUT.into()
                 {
-                    return Err(LiveError::Transient(
-                        "its stream of writes has stalled".to_owned(),
-                    ));
+                    let cause = "its stream of writes has stalled";
+                    return Err(LiveError::Transient(cause.to_owned()));
                 }
                 // Lag alone does not move the import back a phase: expiring keys advance the offset even while Redis
                 // rejects writes.
@@ -450,8 +444,8 @@ impl Follower<'_> {
         &mut self,
         link: &mut ReplicationLink,
         changes: &mut PendingChanges,
-        mut keys_of: impl FnMut(&[Vec<u8>]) -> Result<Vec<Vec<u8>>, LiveError>,
-    ) -> Result<(), LiveError> {
+        mut keys_of: impl FnMut(&[Vec<u8>]) -> LiveResult<Vec<Vec<u8>>>,
+    ) -> LiveResult<()> {
         let started = self.clock.now();
         while !changes.is_full()
             && let Some(command) = link.next_command(BATCH_INTERVAL)?
@@ -476,7 +470,7 @@ impl Follower<'_> {
         &mut self,
         changes: &mut PendingChanges,
         fetcher: &mut KeyFetcher,
-    ) -> Result<(), LiveError> {
+    ) -> LiveResult<()> {
         if !changes.flushed_dbs.is_empty() {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} was flushed: deleting its keys from the target");
@@ -506,7 +500,7 @@ impl Follower<'_> {
     }
 
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
-    fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> Result<(), LiveError> {
+    fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> LiveResult<()> {
         if let KeyState::Present { value, expiry_ms } = state {
             match self.job.filter.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
@@ -521,14 +515,14 @@ impl Follower<'_> {
         Ok(self.target.push(deletion)?)
     }
 
-    fn fetch_source_offset(&mut self, source: &mut Connection) -> Result<u64, LiveError> {
+    fn fetch_source_offset(&mut self, source: &mut Connection) -> LiveResult<u64> {
         info_field(&self.verify_source(source)?, "master_repl_offset")
             .and_then(|offset| offset.parse().ok())
             .ok_or_else(source_replaced_error)
     }
 
     /// Fails if the source's identity, role or slots have changed. Returns its `INFO replication`.
-    fn verify_source(&mut self, source: &mut Connection) -> Result<String, LiveError> {
+    fn verify_source(&mut self, source: &mut Connection) -> LiveResult<String> {
         let info = source.info("replication")?;
         self.job.topology.verify(source)?;
         let is_same = if self.uses_scan {
@@ -545,7 +539,7 @@ impl Follower<'_> {
         if is_same && has_same_role { Ok(info) } else { Err(source_replaced_error()) }
     }
 
-    fn open_fetcher(&self) -> Result<KeyFetcher, LiveError> {
+    fn open_fetcher(&self) -> LiveResult<KeyFetcher> {
         KeyFetcher::new(Connection::open(&self.shard.primary)?)
     }
 

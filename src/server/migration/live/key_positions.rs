@@ -5,7 +5,7 @@ use sunstar_client::Reply;
 use sunstar_commands::{Access, KeySpec};
 
 use super::connection::{Connection, into_strings};
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 use super::error_code::ErrorCode;
 
 /// A cache of key positions by command name. An entry is `None` if the positions depend on the arguments.
@@ -17,7 +17,7 @@ impl KeyPositions {
         &mut self,
         source: &mut Connection,
         command: &[Vec<u8>],
-    ) -> Result<Vec<Vec<u8>>, LiveError> {
+    ) -> LiveResult<Vec<Vec<u8>>> {
         let name = &command[0];
         if !self.0.contains_key(name) {
             let info = source.call(&["COMMAND", "INFO", &String::from_utf8_lossy(name)])?;

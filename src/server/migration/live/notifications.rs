@@ -11,7 +11,7 @@ use sunstar_commands::Command;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::error::{LiveError, is_command_denied};
+use super::error::{LiveError, LiveResult, is_command_denied};
 
 /// Subscribes to both keyspace and keyevent channels, since the source may publish on either.
 const SUBSCRIBE_COMMAND: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];
@@ -32,7 +32,7 @@ pub(super) enum Notification {
 
 impl Subscription {
     /// Subscribes to keyspace events. Returns `None` if the source denies `PSUBSCRIBE`.
-    pub(super) fn open(source: &Endpoint) -> Result<Option<Self>, LiveError> {
+    pub(super) fn open(source: &Endpoint) -> LiveResult<Option<Self>> {
         let mut connection = Connection::open(source)?;
         match connection.try_call(&SUBSCRIBE_COMMAND)? {
             Reply::Array(_) => Ok(Some(Self(connection))),
@@ -42,13 +42,13 @@ impl Subscription {
     }
 
     /// Marks the stream position by resubscribing: the reply is ordered with the events and needs no new permission.
-    pub(super) fn send_barrier(&mut self) -> Result<(), LiveError> {
+    pub(super) fn send_barrier(&mut self) -> LiveResult<()> {
         self.0.queue(&SUBSCRIBE_COMMAND);
         self.0.send()
     }
 
     /// Returns the next notification, if one starts to arrive within `timeout`.
-    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Notification>, LiveError> {
+    pub(super) fn next(&mut self, timeout: Duration) -> LiveResult<Option<Notification>> {
         if !self.0.has_input(timeout)? {
             return Ok(None);
         }
@@ -102,16 +102,14 @@ pub(super) struct EventCoverage {
 }
 
 impl EventCoverage {
-    pub(super) fn sample(source: &mut Connection) -> Result<Self, LiveError> {
+    pub(super) fn sample(source: &mut Connection) -> LiveResult<Self> {
         const EVENTS_SETTING: &str = "notify-keyspace-events";
         let before = Self::new(None, &source.info("commandstats")?)
             .count_config_changes(source.config_get_count);
         let classes = source.config_get(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
         let now = Self::new(classes, &source.info("commandstats")?);
-        Ok(Self {
-            config_change_counts: [before, now.count_config_changes(source.config_get_count)],
-            ..now
-        })
+        let config_change_counts = [before, now.count_config_changes(source.config_get_count)];
+        Ok(Self { config_change_counts, ..now })
     }
 
     /// Counts configuration changes. Before Redis 7, all `CONFIG` calls count, except the import's `own_calls`.

@@ -9,7 +9,7 @@ use sunstar_rdb::{Error, Item, Reader};
 
 use super::connection::{Connection, into_strings};
 use super::endpoint::Endpoint;
-use super::error::{LiveError, is_command_denied};
+use super::error::{LiveError, LiveResult, is_command_denied};
 use crate::skipped::describe_rdb_error;
 
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl ReplicationLink {
     pub(super) fn open(
         primary: &Endpoint,
         resume: Option<&StreamPosition>,
-    ) -> Result<Option<Self>, LiveError> {
+    ) -> LiveResult<Option<Self>> {
         let mut connection = Connection::open(primary)?;
         match connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])? {
             reply if is_command_denied(&reply) => return Ok(None),
@@ -72,8 +72,8 @@ impl ReplicationLink {
     pub(super) fn read_snapshot(
         &mut self,
         copy_writer: impl Write,
-        visit: impl FnMut(Item) -> Result<(), LiveError>,
-    ) -> Result<(), LiveError> {
+        visit: impl FnMut(Item) -> LiveResult<()>,
+    ) -> LiveResult<()> {
         let header = self.connection.read_line()?;
         if let Some(error) = header.strip_prefix('-') {
             return Err(LiveError::Permanent(format!("it cannot take a snapshot: {error}")));
@@ -98,10 +98,7 @@ impl ReplicationLink {
     }
 
     /// Returns the next replicated command, with its name in upper case, if one starts to arrive within `timeout`.
-    pub(super) fn next_command(
-        &mut self,
-        timeout: Duration,
-    ) -> Result<Option<Vec<Vec<u8>>>, LiveError> {
+    pub(super) fn next_command(&mut self, timeout: Duration) -> LiveResult<Option<Vec<Vec<u8>>>> {
         if !self.connection.has_input(timeout)? {
             return Ok(None);
         }
@@ -117,7 +114,7 @@ impl ReplicationLink {
 
     /// Sends `REPLCONF ACK`, which keeps the link alive and starts the stream after a diskless snapshot. The offset is
     /// always 0: the target cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
-    pub(super) fn keep_alive(&mut self) -> Result<(), LiveError> {
+    pub(super) fn keep_alive(&mut self) -> LiveResult<()> {
         self.connection.queue(&["REPLCONF", "ACK", "0"]);
         self.connection.send()
     }
@@ -126,8 +123,8 @@ impl ReplicationLink {
 /// Passes each snapshot item to `visit`. Returns the snapshot's length and the database in which the stream starts.
 pub(super) fn read_items(
     input: impl Read,
-    mut visit: impl FnMut(Item) -> Result<(), LiveError>,
-) -> Result<(u64, u64), LiveError> {
+    mut visit: impl FnMut(Item) -> LiveResult<()>,
+) -> LiveResult<(u64, u64)> {
     let mut reader = Reader::new(input)?;
     loop {
         match reader.next_item() {

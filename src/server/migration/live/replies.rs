@@ -5,7 +5,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use sunstar_base::resp::{Line, Token};
 use sunstar_client::Reply;
 
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
@@ -16,7 +16,7 @@ pub(super) struct ReplyReader<R> {
 
 impl<R: BufRead> ReplyReader<R> {
     /// Reads the next non-empty line. Redis sends empty lines while it prepares a snapshot.
-    pub(super) fn read_line(&mut self) -> Result<String, LiveError> {
+    pub(super) fn read_line(&mut self) -> LiveResult<String> {
         let mut line = Vec::new();
         while line.trim_ascii().is_empty() {
             line.clear();
@@ -30,7 +30,7 @@ impl<R: BufRead> ReplyReader<R> {
     }
 
     /// Reads a value nested at most `depth` levels deep. Truncates a longer string to `limit + 1` bytes.
-    pub(super) fn read_value(&mut self, depth: usize, limit: usize) -> Result<Reply, LiveError> {
+    pub(super) fn read_value(&mut self, depth: usize, limit: usize) -> LiveResult<Reply> {
         let malformed =
             || LiveError::permanent("it does not speak Redis' protocol: check the port");
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;

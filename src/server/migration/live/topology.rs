@@ -7,7 +7,7 @@ use sunstar_client::Reply;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::error::LiveError;
+use super::error::{LiveError, LiveResult};
 use super::error_code::ErrorCode;
 
 pub(super) struct Topology {
@@ -46,7 +46,7 @@ pub(super) struct Shard {
 type SlotsByNode = BTreeMap<String, String>;
 
 impl Topology {
-    pub(super) fn discover(seed: &Endpoint) -> Result<Self, LiveError> {
+    pub(super) fn discover(seed: &Endpoint) -> LiveResult<Self> {
         let mut connection = Connection::open(seed)?;
         let info = connection.info("default")?;
         let role = Role::from_info(&info);
@@ -74,13 +74,13 @@ impl Topology {
     }
 
     /// Fails if the connected node reports different primaries or slots, or a slot in migration.
-    pub(super) fn verify(&self, connection: &mut Connection) -> Result<(), LiveError> {
+    pub(super) fn verify(&self, connection: &mut Connection) -> LiveResult<()> {
         let Some(expected) = &self.slot_owners else { return Ok(()) };
         let nodes = connection.call_for_text(&["CLUSTER", "NODES"])?;
         if parse_slot_owners(&nodes) == *expected { Ok(()) } else { Err(LiveError::resharded()) }
     }
 
-    pub(super) fn from_cluster_nodes(nodes: &str, seed: &Endpoint) -> Result<Self, LiveError> {
+    pub(super) fn from_cluster_nodes(nodes: &str, seed: &Endpoint) -> LiveResult<Self> {
         let shard = |[_, address, ranges]: [&str; 3]| {
             let primary = parse_endpoint(address, seed)?;
             Some(Shard { primary, slots: parse_slot_ranges(ranges)? })
@@ -99,7 +99,7 @@ impl Topology {
 }
 
 /// Returns whether the server is in standalone mode. Uses `HELLO`, which needs no permission.
-fn is_standalone(connection: &mut Connection) -> Result<bool, LiveError> {
+fn is_standalone(connection: &mut Connection) -> LiveResult<bool> {
     let Reply::Array(fields) = connection.try_call(&["HELLO", "2"])? else { return Ok(false) };
     let mode = ["mode", "standalone"].map(|word| Reply::Bulk(word.into()));
     Ok(fields.as_chunks().0.contains(&mode))

@@ -16,7 +16,7 @@ use crate::libraries::Libraries;
 use crate::live::changes::{KeyState, PendingChanges};
 use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
 use crate::live::cutover::{CaughtUpPhase, CutoverMonitor};
-use crate::live::error::{LiveError, is_command_denied};
+use crate::live::error::{LiveError, LiveResult, is_command_denied};
 use crate::live::error_code::ErrorCode;
 use crate::live::fetch::KeyFetcher;
 use crate::live::flush_detector::FlushDetector;
@@ -51,7 +51,7 @@ struct FullCopyState {
 
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
-    pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> Result<(), LiveError> {
+    pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> LiveResult<()> {
         let (fetcher, changes) =
             (self.open_fetcher()?, PendingChanges::new(self.job.filter.databases));
         let flush_detector = FlushDetector::default();
@@ -144,7 +144,7 @@ impl Follower<'_> {
         }
     }
 
-    fn copy_by_scan(&mut self, scan: &mut ScanState, gap: Option<&str>) -> Result<(), LiveError> {
+    fn copy_by_scan(&mut self, scan: &mut ScanState, gap: Option<&str>) -> LiveResult<()> {
         self.begin_copy(
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
@@ -158,17 +158,17 @@ impl Follower<'_> {
     }
 
     /// Samples each database's keys to detect a flush. Uses the first `SCAN` step, whose keys mostly stay the same.
-    fn sample_keys(&self, scan: &mut ScanState) -> Result<(), LiveError> {
+    fn sample_keys(&self, scan: &mut ScanState) -> LiveResult<()> {
         let all = list_databases(&mut scan.fetcher)?.into_iter();
         let listing = all.filter_map(|it| self.job.filter.databases.find(it)).map(|database| {
             scan.fetcher.select_database(database.into())?;
             Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
         });
-        scan.flush_detector.add_sample(listing.collect::<Result<_, LiveError>>()?);
+        scan.flush_detector.add_sample(listing.collect::<LiveResult<_>>()?);
         Ok(())
     }
 
-    fn recopy_maybe_flushed(&mut self, scan: &mut ScanState) -> Result<(), LiveError> {
+    fn recopy_maybe_flushed(&mut self, scan: &mut ScanState) -> LiveResult<()> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
         for database in scan.flush_detector.maybe_flushed_dbs.clone() {
             eprintln!(
@@ -184,7 +184,7 @@ impl Follower<'_> {
     }
 
     /// Applies the keyspace events of all writes that the source has executed so far.
-    fn catch_up(&mut self, scan: &mut ScanState, goal: CaughtUpPhase) -> Result<(), LiveError> {
+    fn catch_up(&mut self, scan: &mut ScanState, goal: CaughtUpPhase) -> LiveResult<()> {
         self.idle_since = self.clock.now();
         if let Some(subscription) = &mut scan.subscription {
             subscription.send_barrier()?;
@@ -201,7 +201,7 @@ impl Follower<'_> {
     }
 
     /// Applies one batch of keyspace events. Returns whether all events before the last `send_barrier` have been read.
-    fn apply_events(&mut self, scan: &mut ScanState, timeout: Duration) -> Result<bool, LiveError> {
+    fn apply_events(&mut self, scan: &mut ScanState, timeout: Duration) -> LiveResult<bool> {
         let ScanState { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
         else {
             return Ok(true);
@@ -226,18 +226,10 @@ impl Follower<'_> {
         Ok(has_barrier)
     }
 
-    fn read_all_databases(
-        &mut self,
-        scan: &mut ScanState,
-        pass: ImportPass,
-    ) -> Result<(), LiveError> {
+    fn read_all_databases(&mut self, scan: &mut ScanState, pass: ImportPass) -> LiveResult<()> {
         self.status.keys = 0;
         self.send_event(FollowerEvent::SnapshotStarted);
-        self.enter_phase(if pass == ImportPass::Checking {
-            ImportPhase::Checking
-        } else {
-            ImportPhase::Copying
-        });
+        self.enter_phase(pass.phase());
         for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
@@ -250,7 +242,7 @@ impl Follower<'_> {
         scan: &mut ScanState,
         database: u64,
         pass: ImportPass,
-    ) -> Result<(), LiveError> {
+    ) -> LiveResult<()> {
         let mut cursor = b"0".to_vec();
         loop {
             scan.fetcher.select_database(database)?;
@@ -272,7 +264,7 @@ impl Follower<'_> {
         database: u64,
         keys: &[Vec<u8>],
         pass: ImportPass,
-    ) -> Result<(), LiveError> {
+    ) -> LiveResult<()> {
         let item = |key: &[u8], value, expiry_ms| {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
@@ -294,11 +286,7 @@ impl Follower<'_> {
         })
     }
 
-    fn read_libraries(
-        &mut self,
-        source: &mut Connection,
-        origin: SkipOrigin,
-    ) -> Result<(), LiveError> {
+    fn read_libraries(&mut self, source: &mut Connection, origin: SkipOrigin) -> LiveResult<()> {
         let mut libraries = Libraries::default();
         match source.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
             Reply::Array(all) => {
@@ -327,7 +315,7 @@ impl Follower<'_> {
 }
 
 /// Returns the source's non-empty databases or, if it does not list them, all that `SELECT` accepts.
-fn list_databases(fetcher: &mut KeyFetcher) -> Result<Vec<u64>, LiveError> {
+fn list_databases(fetcher: &mut KeyFetcher) -> LiveResult<Vec<u64>> {
     let info = fetcher.source.info("keyspace")?;
     if info.contains("# Keyspace") {
         let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
@@ -345,7 +333,7 @@ fn list_databases(fetcher: &mut KeyFetcher) -> Result<Vec<u64>, LiveError> {
 }
 
 /// Runs one `SCAN` step. Returns the next cursor and the deduplicated keys.
-fn scan_step(source: &mut Connection, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), LiveError> {
+fn scan_step(source: &mut Connection, cursor: &[u8]) -> LiveResult<(Vec<u8>, Vec<Vec<u8>>)> {
     let reply = source.try_call(&[b"SCAN", cursor, b"COUNT", b"1000"])?;
     let Reply::Array(parts) = reply else { return Err(LiveError::bad_reply("SCAN", &reply)) };
     if let Ok([Reply::Bulk(cursor), keys]) = <[Reply; 2]>::try_from(parts)
