@@ -122,21 +122,17 @@ impl NodeTls {
             Some(path) => client_verifier(path, &node_cas, &mut review)?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let nodes = Verifier::new(
-            node_cas,
-            if is_lenient { VerifyMode::LenientNode } else { VerifyMode::PeerNode },
-        );
+        let mode = if is_lenient { VerifyMode::LenientNode } else { VerifyMode::PeerNode };
+        let nodes = Verifier::new(node_cas, mode);
         let mut outgoing = client::build_client_config(nodes.clone(), Some(own.clone()));
         // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
         outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
         let peer_resolver =
             CertResolver { cert_for_nodes: own.clone(), cert_for_clients: own.clone() };
+        let client_resolver = CertResolver { cert_for_nodes: own, cert_for_clients: public };
         Ok(Self {
             peer_config: server_config(peer_resolver, nodes),
-            client_config: server_config(
-                CertResolver { cert_for_nodes: own, cert_for_clients: public },
-                clients,
-            ),
+            client_config: server_config(client_resolver, clients),
             diagnostics: Arc::new(review),
             connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),

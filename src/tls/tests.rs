@@ -19,13 +19,8 @@ mod chains;
 mod forms;
 
 fn load_node_tls(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsError> {
-    let files = NodeFiles {
-        certificate: certificate.into(),
-        key: key.into(),
-        peer_identity: None,
-        ca: ca.file.clone(),
-        client_ca: None,
-    };
+    let (certificate, key, ca) = (certificate.into(), key.into(), ca.file.clone());
+    let files = NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None };
     let node_addresses = vec!["a.example:1".to_owned(), "[::1]:2".to_owned()];
     NodeTls::load(&files, &CertRequirements { node_addresses, ..CertRequirements::default() })
 }

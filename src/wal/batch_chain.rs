@@ -211,13 +211,8 @@ impl BatchChain {
         }
         let number = batch.header.number;
         let lost_entries = Some(batch.entry_indices());
-        let damage = DamagedRange {
-            segment,
-            offset: at,
-            first_batch: number,
-            last_batch: number,
-            lost_entries,
-        };
+        let (first_batch, last_batch) = (number, number);
+        let damage = DamagedRange { segment, offset: at, first_batch, last_batch, lost_entries };
         self.damage.push(damage);
         self.record_extent(at, batch)?;
         for descriptor in batch.descriptors() {
@@ -235,13 +230,8 @@ impl BatchChain {
     /// Records the batches up to `last_batch` as lost. Their contents are unknown, so every group is affected.
     pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
         let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
-        self.damage.push(DamagedRange {
-            segment,
-            offset,
-            first_batch,
-            last_batch,
-            lost_entries: None,
-        });
+        let damage = DamagedRange { segment, offset, first_batch, last_batch, lost_entries: None };
+        self.damage.push(damage);
         self.has_unknown_loss = true;
         for (&group, recovered) in &mut self.groups {
             self.group_losses.insert(group, GroupLoss::UnknownRecords);

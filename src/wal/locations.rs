@@ -138,11 +138,8 @@ mod tests {
 
     /// Returns the first index, last index and batch of each run of entries.
     fn run_tuples(locations: &EntryLocations) -> Vec<(u64, u64, u64)> {
-        locations
-            .entry_runs
-            .iter()
-            .map(|run| (run.first_index.0, run.last().0, run.batch.0))
-            .collect()
+        let runs = locations.entry_runs.iter();
+        runs.map(|run| (run.first_index.0, run.last().0, run.batch.0)).collect()
     }
 
     fn locations_from(entries: &[(u64, u64)]) -> EntryLocations {

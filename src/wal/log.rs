@@ -522,12 +522,9 @@ impl Log {
     }
 
     fn write_position(&self) -> WritePosition {
-        let free_bytes = self.write_head.map_or(0, |head| self.config.segment_bytes - head.offset);
-        WritePosition {
-            segment_bytes: self.config.segment_bytes,
-            segments_started: self.next_sequence,
-            free_bytes,
-        }
+        let segment_bytes = self.config.segment_bytes;
+        let free_bytes = self.write_head.map_or(0, |head| segment_bytes - head.offset);
+        WritePosition { segment_bytes, segments_started: self.next_sequence, free_bytes }
     }
 
     fn segment_length(&self) -> usize {

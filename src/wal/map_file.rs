@@ -85,11 +85,8 @@ impl MapFile {
         if found != computed {
             return Err(MapFileError::BadChecksum { found, computed });
         }
-        Ok(Self {
-            cluster: ClusterId(u64_at(bytes, AT_CLUSTER)),
-            epoch: u64_at(bytes, AT_EPOCH),
-            map: bytes[HEADER_BYTES..].to_vec(),
-        })
+        let (cluster, epoch) = (ClusterId(u64_at(bytes, AT_CLUSTER)), u64_at(bytes, AT_EPOCH));
+        Ok(Self { cluster, epoch, map: bytes[HEADER_BYTES..].to_vec() })
     }
 
     /// Returns the checksum stored in a map file, or `None` if the file is too short.

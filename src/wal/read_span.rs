@@ -49,16 +49,12 @@ impl ReadSpan {
         segment: SegmentId,
         salt: u64,
         extent: Extent,
-        (group, entry_run): (GroupId, EntryRun),
+        group: GroupId,
+        entry_run: EntryRun,
     ) -> Self {
         let Extent { offset, bytes: length } = extent;
-        Self {
-            segment,
-            offset,
-            length,
-            salt,
-            wanted_entries: vec![BatchEntries { offset: 0, group, entry_run }],
-        }
+        let wanted_entries = vec![BatchEntries { offset: 0, group, entry_run }];
+        Self { segment, offset, length, salt, wanted_entries }
     }
 
     /// Extends the read by entries in its last batch or a later one, within `bytes_max`. Returns whether it did.
@@ -66,7 +62,8 @@ impl ReadSpan {
         &mut self,
         segment: SegmentId,
         extent: Extent,
-        (group, entry_run): (GroupId, EntryRun),
+        group: GroupId,
+        entry_run: EntryRun,
         bytes_max: usize,
     ) -> bool {
         if segment != self.segment || entry_run.batch < self.last_batch() {

@@ -385,10 +385,8 @@ impl Recovery {
         flag_lost_votes(&mut chain.segment_index, &groups);
         let (batch_count, replayed_bytes) = (chain.batch_count, chain.replayed_bytes);
         let known_losses = damage.iter().map(DamagedRange::loss_id).collect();
-        let torn_bytes = chain
-            .write_head
-            .and_then(|head| self.unchained_batch_bytes.get(&head.segment).copied());
-        let torn_bytes = torn_bytes.unwrap_or(0);
+        let torn = chain.write_head.and_then(|head| self.unchained_batch_bytes.get(&head.segment));
+        let torn_bytes = torn.copied().unwrap_or(0);
         let log_state = LogState { known_losses, ..self.into_state(chain) };
         Ok(RecoveredLog {
             groups,
@@ -446,9 +444,8 @@ impl Recovery {
     fn take_log_chain(&mut self) -> Result<BatchChain, LogError> {
         let start = self.watermarks.log_start;
         let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
-        let Some(position) =
-            self.batch_chains.iter().position(|chain| chain.contains_segment(first))
-        else {
+        let position = self.batch_chains.iter().position(|chain| chain.contains_segment(first));
+        let Some(position) = position else {
             let (segment, offset) = (first, BLOCK as u64);
             return Err(LogError::Corrupt { segment, offset, batch: start, entries: Vec::new() });
         };

@@ -29,7 +29,7 @@ pub(super) struct SegmentIndex {
 }
 
 /// A segment in use.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Segment {
     pub(super) id: SegmentId,
     /// The number of the segment's first batch (its preamble).
@@ -111,16 +111,7 @@ impl GroupState {
 impl SegmentIndex {
     /// Registers a new segment as the one being written.
     pub(super) fn begin_segment(&mut self, id: SegmentId, first_batch: BatchNumber, salt: u64) {
-        self.segments.push_back(Segment {
-            id,
-            first_batch,
-            preamble_damaged: false,
-            salt,
-            batch_extents: BatchExtents::default(),
-            group_pins: VecMap::new(),
-            unpinned_since: None,
-            reads_in_flight: 0,
-        });
+        self.segments.push_back(Segment { id, first_batch, salt, ..Segment::default() });
     }
 
     pub(super) fn mark_preamble_damaged(&mut self) {
@@ -185,12 +176,9 @@ impl SegmentIndex {
             Record::RepeatedReset(mark) => {
                 // Apply the repeated reset, because its original record was not seen: the log starts in this segment,
                 // or that record and those after it were lost.
-                *group_state = GroupState {
-                    last_reset: Some(*mark),
-                    last_index: None,
-                    retired: false,
-                    ..*group_state
-                };
+                group_state.last_reset = Some(*mark);
+                group_state.last_index = None;
+                group_state.retired = false;
                 self.drop_entries(group);
             }
             Record::Reset(mark) => {
@@ -409,18 +397,15 @@ impl SegmentIndex {
         durable: BatchNumber,
         bytes_max: usize,
     ) -> Option<ReadSpan> {
-        let mut runs = self
-            .locations
-            .get(&group)?
-            .entry_runs_from(from)
-            .take_while(|run| run.batch <= durable);
+        let locations = self.locations.get(&group)?;
+        let mut runs = locations.entry_runs_from(from).take_while(|run| run.batch <= durable);
         let first = runs.next().filter(|run| run.first_index == from)?;
         let (segment, extent) = self.batch_extent(first.batch);
-        let mut span = ReadSpan::new(segment.id, segment.salt, extent, (group, first));
+        let mut span = ReadSpan::new(segment.id, segment.salt, extent, group, first);
         for run in runs {
             let (segment, extent) = self.batch_extent(run.batch);
             let follows = run.first_index == span.last_index().next();
-            if !follows || !span.extend(segment.id, extent, (group, run), bytes_max) {
+            if !follows || !span.extend(segment.id, extent, group, run, bytes_max) {
                 break;
             }
         }
@@ -454,9 +439,10 @@ impl SegmentIndex {
         let mut runs: Vec<_> =
             wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
         runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first_index));
-        let mut span = ReadSpan::new(segment.id, segment.salt, begin, runs[0]);
+        let (group, run) = runs[0];
+        let mut span = ReadSpan::new(segment.id, segment.salt, begin, group, run);
         for &(group, run) in &runs[1..] {
-            if !span.extend(segment.id, self.batch_extent(run.batch).1, (group, run), bytes_max) {
+            if !span.extend(segment.id, self.batch_extent(run.batch).1, group, run, bytes_max) {
                 break;
             }
         }
@@ -492,11 +478,9 @@ impl SegmentIndex {
     /// Appends the groups that need the oldest segment, ordered by id.
     pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
         let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.group_pins);
-        out.extend(held.map(|(&group, &SegmentPin { last, entry_bytes })| PinningGroup {
-            group,
-            last,
-            entry_bytes,
-        }));
+        for (&group, &SegmentPin { last, entry_bytes }) in held {
+            out.push(PinningGroup { group, last, entry_bytes });
+        }
     }
 
     /// Locates entries that pin the oldest segment, from batch `from` on, for one read of at most `bytes_max` but at
@@ -515,11 +499,11 @@ impl SegmentIndex {
         }
         let extent =
             |batch| oldest.batch_extents.find(oldest.first_batch, batch).expect("was placed");
-        let mut needed = needed.into_iter().map(|((batch, group, _), run)| (batch, (group, run)));
-        let (batch, first) = needed.next()?;
-        let mut span = ReadSpan::new(oldest.id, oldest.salt, extent(batch), first);
-        for (batch, more) in needed {
-            if !span.extend(oldest.id, extent(batch), more, bytes_max) {
+        let mut needed = needed.into_iter();
+        let ((batch, group, _), run) = needed.next()?;
+        let mut span = ReadSpan::new(oldest.id, oldest.salt, extent(batch), group, run);
+        for ((batch, group, _), run) in needed {
+            if !span.extend(oldest.id, extent(batch), group, run, bytes_max) {
                 break;
             }
         }

@@ -302,13 +302,9 @@ mod tests {
     use crate::LogOwner;
 
     fn sample_header() -> SnapshotHeader {
+        let (cluster, node) = (ClusterId(1), NodeId(2));
         SnapshotHeader {
-            creator: LogOwner {
-                cluster: ClusterId(1),
-                node: NodeId(2),
-                incarnation: Incarnation(3),
-                core: CoreId(4),
-            },
+            creator: LogOwner { cluster, node, incarnation: Incarnation(3), core: CoreId(4) },
             group: GroupId(5),
             index: Index(600),
             term: Term(7),

@@ -17,12 +17,8 @@ const SECTOR_BYTES: usize = 512;
 
 /// Returns an arbitrary, fixed owner of a log.
 pub fn log_owner() -> LogOwner {
-    LogOwner {
-        cluster: ClusterId(0xC1),
-        node: NodeId(2),
-        incarnation: Incarnation(3),
-        core: CoreId(1),
-    }
+    let (cluster, node) = (ClusterId(0xC1), NodeId(2));
+    LogOwner { cluster, node, incarnation: Incarnation(3), core: CoreId(1) }
 }
 
 /// Returns the configuration of a log whose segments have `segment_blocks` blocks.

@@ -160,11 +160,8 @@ impl ClientHello {
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let body = frame.body_of_kind(FrameKind::ClientHello)?;
         let hello = verified_root::<schema::ClientHello<'_>>(body)?;
-        Ok(Self {
-            protocol: hello.protocol(),
-            cluster: ClusterId(hello.cluster()),
-            group: GroupId(hello.group()),
-        })
+        let (cluster, group) = (ClusterId(hello.cluster()), GroupId(hello.group()));
+        Ok(Self { protocol: hello.protocol(), cluster, group })
     }
 
     /// The credentials in a frame, if it is a valid hello that has any.

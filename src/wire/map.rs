@@ -68,11 +68,8 @@ impl ClusterView {
         let body = encoder.body();
         let nodes: Vec<_> = self.nodes.iter().map(|node| node.encode(body)).collect();
         let groups: Vec<_> = self.groups.iter().map(|group| group.encode(body)).collect();
-        let slots: Vec<_> = self
-            .slots
-            .iter()
-            .map(|run| schema::SlotRange::new(run.first, run.last, run.group.0))
-            .collect();
+        let encode_run = |run: &SlotRun| schema::SlotRange::new(run.first, run.last, run.group.0);
+        let slots: Vec<_> = self.slots.iter().map(encode_run).collect();
         let args = schema::MapReplyArgs {
             request,
             cluster: self.cluster.0,
@@ -96,11 +93,8 @@ impl NodeView {
     }
 
     fn decode(node: &schema::Node<'_>) -> Self {
-        Self {
-            node: NodeId(node.id()),
-            client_address: node.client_address().to_owned(),
-            smp: node.smp(),
-        }
+        let client_address = node.client_address().to_owned();
+        Self { node: NodeId(node.id()), client_address, smp: node.smp() }
     }
 }
 
@@ -139,15 +133,12 @@ pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireErro
     check_count("nodes", map.nodes().len(), NODES_MAX)?;
     check_count("groups", map.groups().len(), GROUPS_MAX)?;
     check_count("runs of slots", map.slots().len(), usize::from(SLOT_COUNT))?;
+    let groups = map.groups().iter().map(|group| GroupView::new(&group));
     let view = ClusterView {
         cluster: ClusterId(map.cluster()),
         epoch: map.epoch(),
         nodes: map.nodes().iter().map(|node| NodeView::decode(&node)).collect(),
-        groups: map
-            .groups()
-            .iter()
-            .map(|group| GroupView::new(&group))
-            .collect::<Result<_, _>>()?,
+        groups: groups.collect::<Result<_, _>>()?,
         slots: map.slots().iter().copied().map(SlotRun::decode).collect(),
     };
     check_slots(&view)?;

@@ -9,6 +9,7 @@ mod order;
 pub use message::{InventoryReport, Message, parse_message};
 pub use order::{Order, SlotAssignment, parse_order};
 
+use flatbuffers::Vector;
 use sunstar_base::{GroupId, Index, SLOT_COUNT, Slot};
 use sunstar_placement::{HeldSlotRange, State};
 
@@ -73,16 +74,14 @@ impl Fields<'_> {
     }
 }
 
-fn build_held_range(
-    &HeldSlotRange { first, last, state, epoch }: &HeldSlotRange,
-) -> schema::Holding {
-    let state = match state {
+fn build_held_range(range: &HeldSlotRange) -> schema::Holding {
+    let state = match range.state {
         State::StaleCopy => schema::Held::Copied,
         State::Frozen => schema::Held::Frozen,
         State::Leaving => schema::Held::Leaving,
         State::Served => schema::Held::Served,
     };
-    schema::Holding::new(epoch, first, last, state)
+    schema::Holding::new(range.epoch, range.first, range.last, state)
 }
 
 fn parse_held_ranges(step: &schema::Step<'_>) -> Result<Vec<HeldSlotRange>, WireError> {
@@ -117,9 +116,7 @@ fn parse_slot(step: &schema::Step<'_>) -> Result<Slot, WireError> {
     Slot::new(number).ok_or(WireError::BadSlotRange { first: number, last: number })
 }
 
-fn read_ranges(
-    runs: Option<flatbuffers::Vector<'_, schema::Run>>,
-) -> Result<Vec<SlotRun>, WireError> {
+fn read_ranges(runs: Option<Vector<'_, schema::Run>>) -> Result<Vec<SlotRun>, WireError> {
     let Some(runs) = runs else { return Ok(Vec::new()) };
     check_count("runs of slots", runs.len(), usize::from(SLOT_COUNT))?;
     let mut free_from = 0;

@@ -139,20 +139,17 @@ fn build_node(node: &Node, body: &mut Body) -> WIPOffset<schema::Node<'static>> 
 }
 
 fn parse_node(node: &schema::Node<'_>) -> Result<Node, WireError> {
-    Ok(Node {
-        id: NodeId(node.id()),
-        client_address: parse_address(node.client_address())?,
-        peer_address: parse_address(node.peer_address())?,
-    })
+    let client_address = parse_address(node.client_address())?;
+    let peer_address = parse_address(node.peer_address())?;
+    Ok(Node { id: NodeId(node.id()), client_address, peer_address })
 }
 
 fn parse_address(address: &str) -> Result<String, WireError> {
     let length = address.len();
-    if length <= ADDRESS_MAX {
-        Ok(address.to_owned())
-    } else {
-        Err(WireError::LongAddress { length })
+    if length > ADDRESS_MAX {
+        return Err(WireError::LongAddress { length });
     }
+    Ok(address.to_owned())
 }
 
 fn build_group(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'static>> {

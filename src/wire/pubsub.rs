@@ -388,10 +388,9 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
         7 => Request::Command(fields.u64()?, fields.blob()?),
         8 => {
             let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
-            Request::SetFilter(
-                core,
-                fields.blob()?.try_into().map_err(|_| unknown_tag("form of request", 8))?,
-            )
+            let filter =
+                fields.blob()?.try_into().map_err(|_| unknown_tag("form of request", 8))?;
+            Request::SetFilter(core, filter)
         }
         tag => return Err(unknown_tag("request", tag)),
     })

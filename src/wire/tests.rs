@@ -70,17 +70,17 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let reserve = ReserveRequest {
-        number: 1,
-        size: 2,
-        least: 3,
-        needed: 4,
-        desired: 5,
-        ..ReserveRequest::default()
-    };
+    let defaults = ReserveRequest::default();
+    let reserve =
+        ReserveRequest { number: 1, size: 2, least: 3, needed: 4, desired: 5, ..defaults };
     let ranks = &[8; 16];
     let report =
         MemoryMessage::Report { number: 3, data: 4, unsure: 5, evictable: 6, spared: 7, ranks };
+    let heartbeat_response = |round, promised, clock, provisional| {
+        let commit_index = Index(6);
+        PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
+    };
+    let (last, committed) = (Some((Term(3), Index(9))), (Term(7), Index(8)));
     let refused = |reason, leader| Err(PeerRefusal { reason, leader });
     let offer =
         |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
@@ -109,28 +109,11 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
             provisional: true,
         },
         PeerBody::Heartbeat { commit_index: Index(7), round: 11 },
-        PeerBody::HeartbeatResponse {
-            round: 11,
-            commit_index: Index(6),
-            promised: Micros(0),
-            clock: Time(8),
-            provisional: true,
-        },
-        PeerBody::HeartbeatResponse {
-            round: 12,
-            commit_index: Index(6),
-            promised: Micros(7),
-            clock: Time(u64::MAX),
-            provisional: false,
-        },
+        heartbeat_response(11, Micros(0), Time(8), true),
+        heartbeat_response(12, Micros(7), Time(u64::MAX), false),
         PeerBody::Survey { request: 18 },
         PeerBody::SurveyResponse { request: 18, certain: true, blank: false, last: None },
-        PeerBody::SurveyResponse {
-            request: 18,
-            certain: false,
-            blank: true,
-            last: Some((Term(3), Index(9))),
-        },
+        PeerBody::SurveyResponse { request: 18, certain: false, blank: true, last },
         PeerBody::ReadIndex { request: 12 },
         PeerBody::ReadIndexResponse { request: 12, index: Some(Index(0)) },
         PeerBody::ReadIndexResponse { request: 13, index: None },
@@ -140,11 +123,7 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::ProposeResponse { request: 14, result: Ok((Term(3), Index(9))) },
         PeerBody::ProposeResponse { request: 15, result: refused(1, Some(NodeId(2))) },
         PeerBody::ProposeResponse { request: 16, result: refused(2, None) },
-        PeerBody::Whereabouts {
-            committed: (Term(7), Index(8)),
-            leader: NodeId(4),
-            configuration: b"members",
-        },
+        PeerBody::Whereabouts { committed, leader: NodeId(4), configuration: b"members" },
         PeerBody::AdminRequest { request: 17, body: b"{}" },
         PeerBody::AdminReply { request: 17, body: b"{\"ok\":true}" },
         PeerBody::State(HashMessage::Ask { index: Index(18) }),
@@ -389,10 +368,8 @@ fn a_frame_is_incomplete_until_its_last_byte() {
         for length in 0..sample.len() {
             let part = AlignedBuf::copy_of(&sample[..length]);
             let needed = if length < 16 { 16 } else { sample.len() };
-            assert_eq!(
-                scan_frame(&part, PEER_FRAME_BODY_MAX),
-                Ok(FrameScan::Incomplete { needed })
-            );
+            let scanned = scan_frame(&part, PEER_FRAME_BODY_MAX);
+            assert_eq!(scanned, Ok(FrameScan::Incomplete { needed }));
         }
     }
 }

@@ -222,13 +222,8 @@ impl<M: Replicated> Handle<M> {
 
     /// Replaces the members only if they are the `expected` ones. See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
-        self.call(|done| {
-            Call::Reconfigure(
-                MembershipChange::SetMembers(members).into(),
-                Some(Box::new(expected)),
-                done,
-            )
-        })
+        let change = MembershipChange::SetMembers(members);
+        self.call(|done| Call::Reconfigure(change.into(), Some(Box::new(expected)), done))
     }
 
     /// Adds a voter, or promotes a learner. See [`Server::add_voter`].

@@ -32,8 +32,8 @@ impl<S: Storage> JobWorker<'_, S> {
             Job::SaveSnapshot(header, source, wanted) => {
                 JobResult::Save(self.save_snapshot(*header, source, wanted).await)
             }
-            Job::ReceiveSnapshot(header, machine, pipe) => {
-                JobResult::ReceiveSnapshot(self.receive_snapshot(*header, machine, pipe).await)
+            Job::ReceiveSnapshot(header, (machine, id), pipe) => {
+                JobResult::ReceiveSnapshot(self.receive_snapshot(*header, machine, id, pipe).await)
             }
             Job::SendSnapshot(taken, pipe) => {
                 JobResult::SendSnapshot(self.send_snapshot(taken, pipe).await)
@@ -131,7 +131,8 @@ impl<S: Storage> JobWorker<'_, S> {
     async fn receive_snapshot(
         &self,
         header: SnapshotHeader,
-        (machine, id): (Rc<dyn Machine>, SnapshotId),
+        machine: Rc<dyn Machine>,
+        id: SnapshotId,
         pipe: Pipe,
     ) -> Result<(StoredSnapshot, Box<dyn RecordSink>), Reason> {
         let is_in_memory = machine.stored().is_none();

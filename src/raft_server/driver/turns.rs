@@ -238,16 +238,12 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
                 Job::SendSnapshot(..)
                 | Job::ReceiveSnapshot(..)
                 | Job::Export(..)
-                | Job::Import(..) => {
-                    self.jobs.push(begin(job, false));
-                }
+                | Job::Import(..) => self.jobs.push(begin(job, false)),
                 Job::LoadGroup(..)
                 | Job::SaveSnapshot(..)
                 | Job::RemoveSnapshot
                 | Job::Spill(..)
-                | Job::ReadSpill(..) => {
-                    self.waiting_jobs.push_back(job);
-                }
+                | Job::ReadSpill(..) => self.waiting_jobs.push_back(job),
             }
         }
         let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_disk_job).count();

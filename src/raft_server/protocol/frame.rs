@@ -177,11 +177,8 @@ impl<'a> Frame<'a> {
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
         reader.check_version()?;
-        let sender = SenderInfo {
-            node: reader.read_node()?,
-            boot_id: reader.u64()?,
-            address: reader.read_address()?,
-        };
+        let (node, boot_id) = (reader.read_node()?, reader.u64()?);
+        let sender = SenderInfo { node, boot_id, address: reader.read_address()? };
         let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
         Ok(Self { sender, to, messages: Self::decode_messages(reader.0)? })
     }
@@ -294,11 +291,8 @@ impl PingInfo {
         let (is_disk_full, is_disk_slow) = (body.read_bool()?, body.read_bool()?);
         let unreachable_peers =
             (0..body.u32()?).map(|_| body.read_node()).collect::<Result<_, _>>()?;
-        Ok(Some(Self {
-            sequence,
-            wall_time,
-            health: HostHealth { is_disk_full, is_disk_slow, unreachable_peers },
-        }))
+        let health = HostHealth { is_disk_full, is_disk_slow, unreachable_peers };
+        Ok(Some(Self { sequence, wall_time, health }))
     }
 }
 

@@ -202,11 +202,8 @@ impl MessageSlice {
 
     pub(super) fn as_fragment(&self) -> Fragment<'_> {
         let Self(message, range) = self;
-        Fragment {
-            message_id: message.message_id,
-            length: message.bytes.len(),
-            offset: range.start,
-            bytes: &message.bytes[range.clone()],
-        }
+        let QueuedMessage { message_id, ref bytes, .. } = **message;
+        let (length, offset) = (bytes.len(), range.start);
+        Fragment { message_id, length, offset, bytes: &bytes[range.clone()] }
     }
 }

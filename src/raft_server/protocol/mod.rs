@@ -264,10 +264,9 @@ impl Protocol {
             node != self.context.node() && self.context.peers.address(node) != Some(at)
         };
         founders.filter(is_new).find_map(|(node, listed)| {
-            let (group, address) = self
-                .groups
-                .iter()
-                .find_map(|(&id, group)| Some((id, group.members()?.address(node)?)))?;
+            let mut groups = self.groups.iter();
+            let (group, address) =
+                groups.find_map(|(&id, group)| Some((id, group.members()?.address(node)?)))?;
             let conflict = || ConfigError::SharedNode { node, address: address.clone(), group };
             (address != listed).then(conflict)
         })

@@ -45,26 +45,20 @@ struct FrameBuffers {
 impl Outbox {
     pub(super) fn new(config: &HostConfig, boot_id: u64) -> Self {
         let (node, address) = (config.node, config.address.clone());
+        let (open_frames, full_frames) = (BTreeMap::new(), Vec::new());
         Self {
             now: Time(0),
             // Start at a random sequence number, so that a late pong from before a restart matches no ping.
             pulse: PingInfo { sequence: boot_id / 2, ..PingInfo::default() },
             election_timeout: config.election_timeout.into(),
-            frames: FrameBuffers {
-                node,
-                address,
-                boot_id,
-                open_frames: BTreeMap::new(),
-                full_frames: Vec::new(),
-            },
+            frames: FrameBuffers { node, address, boot_id, open_frames, full_frames },
             links: BTreeMap::new(),
         }
     }
 
     pub(super) fn send(&mut self, to: NodeId, group: GroupId, message: &HostMsg<'_>) {
-        let Some(((queue, dedup_key), link)) =
-            queue_for(group, message).zip(self.links.get_mut(&to))
-        else {
+        let route = queue_for(group, message).zip(self.links.get_mut(&to));
+        let Some(((queue, dedup_key), link)) = route else {
             return message.encode(group, self.frames.frame_for(Recipient::Node(to)));
         };
         if dedup_key.is_some_and(|dedup_key| link.is_in_flight(self.now, dedup_key)) {
@@ -76,12 +70,8 @@ impl Outbox {
         if !link.try_send_now(frame.len() - start) {
             self.pulse.sequence += 1;
             let bytes = frame.split_off(start);
-            link.enqueue(QueuedMessage {
-                message_id: self.pulse.sequence,
-                queue,
-                dedup_key,
-                bytes,
-            });
+            let message_id = self.pulse.sequence;
+            link.enqueue(QueuedMessage { message_id, queue, dedup_key, bytes });
             frame.shrink_to(2 * start);
         }
     }

@@ -188,11 +188,8 @@ impl SessionTable {
         let (mut key, mut value) = (Reader(key), Reader(value));
         let session = Session::decode(&mut key)?;
         if key.is_empty() {
-            let state = SessionState {
-                timeout: Micros(value.u64()?),
-                used_at: value.u64()?,
-                oldest_pending: value.u64()?,
-            };
+            let (timeout, used_at) = (Micros(value.u64()?), value.u64()?);
+            let state = SessionState { timeout, used_at, oldest_pending: value.u64()? };
             self.set_state(session, Some(state));
         } else {
             self.set_output((session, key.u64()?), Some(value.0.into()));

@@ -122,23 +122,20 @@ fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
 
 #[test]
 fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
-    for cluster in seeded_clusters(1, |_| {}) {
-        cluster.block_on(async {
-            grow_to_three(&cluster).await;
-            cluster.wipe(N1);
-            cluster.partition(&[N1]);
-            cluster.restart(N1);
-            cluster.server(N1).await.ready().await.unwrap();
-            cluster.sleep(5 * SECOND).await;
-            cluster.heal();
-            assert_rejected!(cluster.stopped(N1).await, Reason::RivalGroup(_));
-            assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
-            // Wipe the host and rejoin the group, as the `RivalGroup` error message advises.
-            cluster.wipe(N1);
-            cluster.restart_with(N1, GroupConfig::join(GROUP, [cluster.address(N2)]));
-        });
-        cluster.check();
-    }
+    run_on_clusters(1, async |cluster| {
+        grow_to_three(cluster).await;
+        cluster.wipe(N1);
+        cluster.partition(&[N1]);
+        cluster.restart(N1);
+        cluster.server(N1).await.ready().await.unwrap();
+        cluster.sleep(5 * SECOND).await;
+        cluster.heal();
+        assert_rejected!(cluster.stopped(N1).await, Reason::RivalGroup(_));
+        assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
+        // Wipe the host and rejoin the group, as the `RivalGroup` error message advises.
+        cluster.wipe(N1);
+        cluster.restart_with(N1, GroupConfig::join(GROUP, [cluster.address(N2)]));
+    });
 }
 
 #[test]
@@ -191,10 +188,8 @@ fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
         assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
         assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
         host.delete(GROUP).await.unwrap();
-        assert!(matches!(
-            start(group_config(cluster, &[N2])).await,
-            ConfigError::NotAFounder { .. }
-        ));
+        let error = start(group_config(cluster, &[N2])).await;
+        assert!(matches!(error, ConfigError::NotAFounder { .. }));
         let widest = host.start(lanes(64), Store::default).await.unwrap();
         assert_eq!(widest.submit("kx").await.unwrap(), 1);
     });

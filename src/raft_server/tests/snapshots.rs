@@ -35,8 +35,7 @@ impl StateMachine for RecordMachine {
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
     for seed in seed_range(0..2) {
-        let config = seeded_config(seed, 3);
-        let cluster = Cluster::with_config(config, RecordMachine::default);
+        let cluster = Cluster::with_config(seeded_config(seed, 3), RecordMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
         drop_messages(&cluster, move |_, message| {

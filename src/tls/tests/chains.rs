@@ -14,7 +14,8 @@ use super::forms::{LOCAL, assert_refused, handshake, localhost};
 use super::*;
 use crate::authorities::{Authorities, TrustedCert};
 use crate::client::server_name;
-use crate::verifier::{Verifier, VerifyMode};
+use crate::verifier::Verifier;
+use crate::verifier::VerifyMode::{self, LenientNode, PeerNode, Pinned, Standard, SystemRoots};
 
 /// The time, in Unix seconds, for which OpenSSL's verification results were recorded.
 const VERIFY_TIME: u64 = 1_900_000_000;
@@ -63,7 +64,7 @@ fn chains_are_judged_as_openssl_judges_them() {
             panic!("{line}")
         };
         // Ignore a host name mismatch, which is checked last, because OpenSSL's results were recorded without a host.
-        let results = verify(&trust(listed, VerifyMode::Standard), sent, VERIFY_TIME);
+        let results = verify(&trust(listed, Standard), sent, VERIFY_TIME);
         let accepted = results.map(|it| match it {
             Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
             verified => verified.is_ok(),
@@ -77,13 +78,7 @@ fn chains_are_judged_as_openssl_judges_them() {
 
 #[test]
 fn an_authority_expires_after_it_was_loaded() {
-    for mode in [
-        VerifyMode::Standard,
-        VerifyMode::Pinned,
-        VerifyMode::SystemRoots,
-        VerifyMode::PeerNode,
-        VerifyMode::LenientNode,
-    ] {
+    for mode in [Standard, Pinned, SystemRoots, PeerNode, LenientNode] {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
             let trust = trust(listed, mode);
             assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
@@ -164,11 +159,8 @@ fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
     for (listed, sent) in
         [("root-hosts middle", "middle"), ("root-other-addresses middle", "leaf-cn-address")]
     {
-        assert!(verify(&trust("root middle", VerifyMode::Standard), sent, VERIFY_TIME)[0].is_ok());
-        assert!(
-            verify(&trust(listed, VerifyMode::Standard), sent, VERIFY_TIME)[0].is_err(),
-            "{sent}"
-        );
+        assert!(verify(&trust("root middle", Standard), sent, VERIFY_TIME)[0].is_ok());
+        assert!(verify(&trust(listed, Standard), sent, VERIFY_TIME)[0].is_err(), "{sent}");
     }
 }
 
@@ -182,7 +174,7 @@ fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
             let Ok(root) = TrustedCert::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);
             CertDiagnostics::default().add(Path::new("ca.crt"), &all, 2, &[]);
-            let verifier = Verifier::new(all.into(), VerifyMode::Standard);
+            let verifier = Verifier::new(all.into(), Standard);
             assert!(verify(&verifier, "leaf", VERIFY_TIME)[1].is_err());
         }
     }

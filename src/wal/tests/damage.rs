@@ -212,10 +212,8 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     damage_header(&mut wal, back);
     let group = &wal.recover().groups[&G2];
     let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
-    assert_eq!(
-        kept,
-        (false, Some(SnapshotPosition::default()), vec![], Some(LossRecord::LOST_VOTES))
-    );
+    let initial_reset = Some(SnapshotPosition::default());
+    assert_eq!(kept, (false, initial_reset, vec![], Some(LossRecord::LOST_VOTES)));
 }
 
 /// A group that was repaired after damage in two segments stays repaired when one of them is released.

@@ -171,13 +171,9 @@ impl ModelTest {
         self.entry_counter += 1;
         let length = if self.rng.u32(0..20) == 0 { 20_000 } else { 600 };
         let payload: Vec<u8> = (0..self.rng.usize(0..length)).map(|_| self.rng.u8(..)).collect();
-        EntryRecord {
-            term: Term(self.entry_counter),
-            index,
-            timestamp: WallTime(self.rng.u64(..)),
-            kind: self.rng.u8(..),
-            payload: Bytes::copy_of(&payload),
-        }
+        let (term, timestamp) = (Term(self.entry_counter), WallTime(self.rng.u64(..)));
+        let payload = Bytes::copy_of(&payload);
+        EntryRecord { term, index, timestamp, kind: self.rng.u8(..), payload }
     }
 
     fn stage_hard_state(&mut self) {

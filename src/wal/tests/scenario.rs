@@ -133,13 +133,8 @@ impl TestLog {
 pub(super) type RecoveredGroups = std::collections::BTreeMap<GroupId, RecoveredGroup>;
 
 pub(super) fn make_entry(index: u64, payload: &[u8]) -> EntryRecord {
-    EntryRecord {
-        term: Term(1),
-        index: Index(index),
-        timestamp: WallTime(1000 + index),
-        kind: 2,
-        payload: Bytes::copy_of(payload),
-    }
+    let (timestamp, payload) = (WallTime(1000 + index), Bytes::copy_of(payload));
+    EntryRecord { term: Term(1), index: Index(index), timestamp, kind: 2, payload }
 }
 
 pub(super) fn indices(group: &RecoveredGroup) -> Vec<u64> {
@@ -162,11 +157,8 @@ fn written_records_are_recovered() {
     assert_eq!(wal.log.durable_batch(), BatchNumber(2));
 
     let groups = wal.restart();
-    let expected = RecoveredGroup {
-        hard_state: Some(state),
-        entries: vec![make_entry(1, b"one"), make_entry(2, &[9; 9000])],
-        ..RecoveredGroup::default()
-    };
+    let entries = vec![make_entry(1, b"one"), make_entry(2, &[9; 9000])];
+    let expected = RecoveredGroup { hard_state: Some(state), entries, ..RecoveredGroup::default() };
     assert_eq!(groups[&G1], expected);
     assert_eq!(groups[&G2].entries, vec![make_entry(1, b"")]);
     assert_eq!(groups[&G2].hard_state, None);

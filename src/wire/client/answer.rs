@@ -132,11 +132,7 @@ impl Answer {
 
     #[inline]
     pub(super) fn from_schema(answer: &schema::Answer) -> Self {
-        Self {
-            status: Status::from_number(answer.status()),
-            number: answer.number(),
-            index: Index(answer.index()),
-            position: answer.position(),
-        }
+        let (status, index) = (Status::from_number(answer.status()), Index(answer.index()));
+        Self { status, number: answer.number(), index, position: answer.position() }
     }
 }

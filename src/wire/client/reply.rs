@@ -144,10 +144,8 @@ impl ReplyBuilder {
         self.clear();
         for &SlotRun { first, last, group } in runs {
             let (position, index) = (first.into(), Index(last.into()));
-            self.push(
-                Answer { status: Status::WrongSlot, number: group.0.into(), index, position },
-                None,
-            );
+            let number = group.0.into();
+            self.push(Answer { status: Status::WrongSlot, number, index, position }, None);
         }
     }
 

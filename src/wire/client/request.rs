@@ -96,10 +96,8 @@ impl<'a> WriteBatch<'a> {
 
     /// Whether there is a command at this position, and it has the flag.
     pub fn has_flag(&self, position: usize, flag: u8) -> bool {
-        self.batch
-            .headers
-            .get(position)
-            .is_some_and(|row| schema::Operation(*row).flags() & flag != 0)
+        let header = self.batch.headers.get(position);
+        header.is_some_and(|row| schema::Operation(*row).flags() & flag != 0)
     }
 
     /// The commands in order.
@@ -390,14 +388,10 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
 
 fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
     let write = FlatTable::root(body)?;
-    let (rows, data) = (
-        write.required_vector(schema::Write::VT_OPERATIONS)?,
-        write.required_vector(schema::Write::VT_DATA)?,
-    );
-    let (atomic, batch) = (
-        write.u8(schema::Write::VT_ATOMIC)? != 0,
-        OperationBatch::validated(rows, data, |_, _| Ok(()))?,
-    );
+    let rows = write.required_vector(schema::Write::VT_OPERATIONS)?;
+    let data = write.required_vector(schema::Write::VT_DATA)?;
+    let atomic = write.u8(schema::Write::VT_ATOMIC)? != 0;
+    let batch = OperationBatch::validated(rows, data, |_, _| Ok(()))?;
     if atomic {
         check_atomic(batch.operations())?;
     }
@@ -413,10 +407,8 @@ fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
 
 fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
     let read = FlatTable::root(body)?;
-    let (rows, data) = (
-        read.required_vector(schema::Read::VT_OPERATIONS)?,
-        read.required_vector(schema::Read::VT_DATA)?,
-    );
+    let rows = read.required_vector(schema::Read::VT_OPERATIONS)?;
+    let data = read.required_vector(schema::Read::VT_DATA)?;
     Ok(ReadBatch {
         request: read.u64(schema::Read::VT_REQUEST)?,
         group: GroupId(read.u32(schema::Read::VT_GROUP)?),

@@ -162,7 +162,7 @@ impl RequestBuilder {
     ) {
         let data = Field::bytes(&self.buffer[self.headroom..]);
         let fields =
-            write_fields(request, group, (session, lowest_awaited), self.atomic, &self.rows, data);
+            write_fields(request, group, session, lowest_awaited, self.atomic, &self.rows, data);
         self.append(FrameKind::Write, &fields, out);
     }
 
@@ -185,11 +185,10 @@ impl RequestBuilder {
         spare: SealedRequest,
     ) -> SealedRequest {
         let data = Field::Vector { count: self.data_len(), bytes: &[] };
-        let kind = if let Some(session) = session {
-            write_prefix(
-                &write_fields(request, group, session, self.atomic, &self.rows, data),
-                &mut self.prefix_buffer,
-            );
+        let kind = if let Some((session, lowest_awaited)) = session {
+            let (atomic, rows) = (self.atomic, &self.rows);
+            let fields = write_fields(request, group, session, lowest_awaited, atomic, rows, data);
+            write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Write
         } else {
             let fields = read_request_fields(request, group, &self.rows, data);
@@ -238,7 +237,8 @@ impl RequestBuilder {
 const fn write_fields<'a>(
     request: u64,
     group: GroupId,
-    (session, lowest_awaited): (SessionId, Sequence),
+    session: SessionId,
+    lowest_awaited: Sequence,
     atomic: bool,
     rows: &'a [EncodedOperation],
     data: Field<'a>,

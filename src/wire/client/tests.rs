@@ -283,19 +283,17 @@ fn replies_arrive_as_they_were_sent() {
             leader: NodeId(random.u64(..)),
             epoch: random.u64(..),
         };
-        let answers: Vec<(Answer, Vec<u8>)> = (0..random.usize(..50))
-            .map(|_| {
-                let answer = Answer {
-                    status: Status::from_number(random.u8(..13)),
-                    number: random.i64(..),
-                    index: Index(random.u64(..)),
-                    position: random.u32(..),
-                };
-                (answer, (0..random.usize(..50)).map(|_| random.u8(..)).collect())
-            })
-            .collect();
-        for (answer, value) in &answers {
-            builder.push(*answer, (!value.is_empty()).then_some(value));
+        let mut answers = Vec::new();
+        for _ in 0..random.usize(..50) {
+            let answer = Answer {
+                status: Status::from_number(random.u8(..13)),
+                number: random.i64(..),
+                index: Index(random.u64(..)),
+                position: random.u32(..),
+            };
+            let value: Vec<u8> = (0..random.usize(..50)).map(|_| random.u8(..)).collect();
+            builder.push(answer, (!value.is_empty()).then_some(&value[..]));
+            answers.push((answer, value));
         }
         let buffer = encode_aligned(|out| builder.encode(&head, out));
         assert!(builder.is_empty());

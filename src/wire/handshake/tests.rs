@@ -112,10 +112,7 @@ fn the_handshake_encoding_is_stable() {
         smp: 4,
         refusal,
         map,
-        resp_address: None,
-        plain_address: None,
-        has_met: false,
-        came_later: false,
+        ..PeerHelloReply::default()
     };
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };

@@ -289,13 +289,10 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
         Kind::Offer => Message::Offer { epoch, group, slots: read_ranges(step.lost())? },
         Kind::Refused => Message::Refused { epoch, slots: read_ranges(step.gained())? },
         Kind::Taken => Message::Taken { epoch, slots: read_ranges(step.gained())? },
-        Kind::Progress => Message::Progress {
-            group,
-            epoch,
-            members_epoch: name.0,
-            incoming: step.arriving(),
-            outgoing: step.leaving(),
-        },
+        Kind::Progress => {
+            let (incoming, outgoing) = (step.arriving(), step.leaving());
+            Message::Progress { group, epoch, members_epoch: name.0, incoming, outgoing }
+        }
         Kind::LinkBroken => {
             Message::LinkBroken { node: NodeId(name.0), unreachable: data.as_chunks().0 }
         }

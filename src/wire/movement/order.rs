@@ -315,30 +315,27 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
     let step = verified_root::<schema::Step<'_>>(frame.body_of_kind(FrameKind::Order)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let data = step.data().map_or(&[][..], |data| data.bytes());
+    let next = step.next();
+    let (gained, lost) = (|| read_ranges(step.gained()), || read_ranges(step.lost()));
     Ok(Some(match step.kind() {
-        Kind::BeginEpoch => Order::BeginEpoch {
-            epoch,
-            gained_slots: read_ranges(step.gained())?,
-            lost_slots: read_ranges(step.lost())?,
-        },
-        Kind::Adopt => Order::Adopt {
-            epoch,
-            created_epoch: step.next(),
-            owned_slots: read_ranges(step.gained())?,
-            lost_slots: read_ranges(step.lost())?,
-        },
+        Kind::BeginEpoch => {
+            Order::BeginEpoch { epoch, gained_slots: gained()?, lost_slots: lost()? }
+        }
+        Kind::Adopt => {
+            Order::Adopt { epoch, created_epoch: next, owned_slots: gained()?, lost_slots: lost()? }
+        }
         Kind::Recovered => Order::Recovered { lost_groups: parse_groups(&step)? },
-        Kind::Halt => Order::Halt { round: step.next() },
+        Kind::Halt => Order::Halt { round: next },
         Kind::Settle => Order::Settle(SlotAssignment::decode(&step)?),
         Kind::Reconcile => Order::Reconcile {
             epoch,
             map: data,
             lost_groups: parse_groups(&step)?,
-            suspect_slots: read_ranges(step.gained())?,
-            emptied_slots: read_ranges(step.lost())?,
+            suspect_slots: gained()?,
+            emptied_slots: lost()?,
             torn_slots: read_ranges(step.torn())?,
         },
-        Kind::Expect => Order::Expect { slots: read_ranges(step.gained())? },
+        Kind::Expect => Order::Expect { slots: gained()? },
         Kind::Thaw => Order::Thaw { slot, freeze_index: name },
         Kind::Piece => Order::Piece { epoch, bytes: data },
         Kind::Serve => Order::Serve { epoch, slot, transfer: name },
@@ -347,12 +344,11 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         Kind::Drop => Order::Drop { epoch, slot, freeze_index: name },
         Kind::MembersSettled => Order::MembersSettled { epoch },
         Kind::Govern => Order::Govern { command: data },
-        Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },
-        Kind::FoundMaster => Order::FoundMaster {
-            map: data,
-            auto_rebalance: step.next().checked_sub(1).map(|it| it > 0),
-        },
-        Kind::SetDate => Order::SetDate { offset_micros: step.next().cast_signed() },
+        Kind::SetUsers => Order::SetUsers { version: next, table: data },
+        Kind::FoundMaster => {
+            Order::FoundMaster { map: data, auto_rebalance: next.checked_sub(1).map(|it| it > 0) }
+        }
+        Kind::SetDate => Order::SetDate { offset_micros: next.cast_signed() },
         Kind::Evict => Order::Evict { victims: data },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },
         Kind::Raise => Order::Raise { epoch, version: ClusterVersion(step.version()) },

@@ -8,7 +8,13 @@ use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
 use super::{HashMessage, PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, UsersMessage};
 use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
-use crate::generated::peer as schema;
+use crate::generated::peer::{
+    self as schema, AdminReplyArgs, AdminRequestArgs, AppendRejectArgs, HeartbeatArgs,
+    HeartbeatResponseArgs, MapArgs, MovementArgs, PreVoteArgs, PreVoteResponseArgs, ProposeArgs,
+    ProposeResponseArgs, PubSubArgs, ReadIndexArgs, ReadIndexResponseArgs, RoomArgs,
+    SnapshotAckArgs, SnapshotChunkArgs, SurveyArgs, SurveyResponseArgs, TimeoutNowArgs, UsersArgs,
+    VoteArgs, VoteResponseArgs, WhereaboutsArgs, WhoLeadsArgs,
+};
 
 /// A message body's union tag, and the offset of its table.
 type EncodedBody = (schema::Body, WIPOffset<UnionWIPOffset>);
@@ -93,9 +99,9 @@ impl PeerBatchBuilder {
     /// # Panics
     /// If the body is `Unknown`, which is never sent.
     pub fn push(&mut self, group: GroupId, term: Term, body: &PeerBody<'_>) {
-        if let PeerBody::Append { previous_index, previous_term, commit_index, entries } = body {
-            let (previous_index, previous_term) = (*previous_index, *previous_term);
-            let head = AppendHead { previous_index, previous_term, commit_index: *commit_index };
+        if let PeerBody::Append { previous_index, previous_term, commit_index, ref entries } = *body
+        {
+            let head = AppendHead { previous_index, previous_term, commit_index };
             return self.push_append(group, term, head, entries.clone());
         }
         if let PeerBody::AppendResponse { match_index, provisional, partial } = *body {
@@ -104,8 +110,7 @@ impl PeerBatchBuilder {
                 schema::Acknowledgement::new(term.0, match_index.0, group.0, provisional, partial);
             return self.acknowledgements.push(row.0);
         }
-        let node_message = self.encode_node_message(body);
-        let (body_type, body) = node_message.unwrap_or_else(|| self.encode_body(body));
+        let (body_type, body) = encode_body(&mut self.encoder, body);
         let args =
             schema::MessageArgs { group: group.0, term: term.0, body_type, body: Some(body) };
         self.messages.push(schema::Message::create(self.encoder.body(), &args));
@@ -144,12 +149,11 @@ impl PeerBatchBuilder {
             self.payloads.push(payload);
         }
         let count = u32::try_from(self.entries.len() - before).expect("a frame's entries");
-        let AppendHead { previous_index, previous_term, commit_index } = head;
         let row = schema::Entries::new(
             term.0,
-            previous_index.0,
-            previous_term.0,
-            commit_index.0,
+            head.previous_index.0,
+            head.previous_term.0,
+            head.commit_index.0,
             group.0,
             count,
         );
@@ -237,194 +241,104 @@ impl PeerBatchBuilder {
         self.encoder.finish(FrameKind::PeerBatch, root, out);
         self.messages.clear();
     }
+}
 
-    /// Encodes a node-level message, or returns `None` for a message of Raft itself.
-    fn encode_node_message(&mut self, body: &PeerBody<'_>) -> Option<EncodedBody> {
-        Some(match *body {
-            PeerBody::Whereabouts { committed: (term, index), leader, configuration } => {
-                let args = schema::WhereaboutsArgs {
-                    committed_term: term.0,
-                    committed_index: index.0,
-                    leader: leader.0,
-                    configuration: Some(self.encoder.bytes(configuration)),
-                };
-                let location = schema::Whereabouts::create(self.encoder.body(), &args);
-                (schema::Body::Whereabouts, location.as_union_value())
-            }
-            PeerBody::AdminRequest { request, body } => {
-                let args =
-                    schema::AdminRequestArgs { request, body: Some(self.encoder.bytes(body)) };
-                let admin = schema::AdminRequest::create(self.encoder.body(), &args);
-                (schema::Body::AdminRequest, admin.as_union_value())
-            }
-            PeerBody::AdminReply { request, body } => {
-                let args = schema::AdminReplyArgs { request, body: Some(self.encoder.bytes(body)) };
-                let reply = schema::AdminReply::create(self.encoder.body(), &args);
-                (schema::Body::AdminReply, reply.as_union_value())
-            }
-            PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
-                let body = Some(self.encoder.bytes(table));
-                let args = schema::UsersArgs { held, applied, stored, asks, body };
-                let users = schema::Users::create(self.encoder.body(), &args);
-                (schema::Body::Users, users.as_union_value())
-            }
-            PeerBody::Room(message) => {
-                let ranks = message.ranks().map(|ranks| self.encoder.bytes(ranks));
-                let args = schema::RoomArgs { ranks, ..message.schema_args() };
-                let room = schema::Room::create(self.encoder.body(), &args);
-                (schema::Body::Room, room.as_union_value())
-            }
-            PeerBody::PubSub(body) => {
-                let args = schema::PubSubArgs { body: Some(self.encoder.bytes(body)) };
-                let packet = schema::PubSub::create(self.encoder.body(), &args);
-                (schema::Body::PubSub, packet.as_union_value())
-            }
-            PeerBody::Map { epoch, body } => {
-                let args = schema::MapArgs { epoch, body: Some(self.encoder.bytes(body)) };
-                let map = schema::Map::create(self.encoder.body(), &args);
-                (schema::Body::Map, map.as_union_value())
-            }
-            PeerBody::Movement { body, sender, sent } => {
-                let body = Some(self.encoder.bytes(body));
-                let args = schema::MovementArgs { body, sender: sender.0, sent };
-                let movement = schema::Movement::create(self.encoder.body(), &args);
-                (schema::Body::Movement, movement.as_union_value())
-            }
-            PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
-                let (index, term, data) = (index.0, term.0, Some(self.encoder.bytes(data)));
-                let args = schema::SnapshotChunkArgs { transfer, index, term, offset, last, data };
-                let chunk = schema::SnapshotChunk::create(self.encoder.body(), &args);
-                (schema::Body::SnapshotChunk, chunk.as_union_value())
-            }
-            PeerBody::SnapshotAck { transfer, next_offset, failed } => {
-                let args = schema::SnapshotAckArgs { transfer, next_offset, failed };
-                let ack = schema::SnapshotAck::create(self.encoder.body(), &args);
-                (schema::Body::SnapshotAck, ack.as_union_value())
-            }
-            _ => return self.encode_survey(body),
-        })
+/// Encodes the body of a message other than an append or its acknowledgement.
+fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
+    macro_rules! table {
+        ($name:ident, $args:expr) => {{
+            let args = $args;
+            (schema::Body::$name, schema::$name::create(encoder.body(), &args).as_union_value())
+        }};
     }
-
-    /// Encodes a message for recovering from data loss or for comparing state hashes, or returns `None` for any other.
-    fn encode_survey(&mut self, body: &PeerBody<'_>) -> Option<EncodedBody> {
-        let fbb = self.encoder.body();
-        Some(match *body {
-            PeerBody::Survey { request } => {
-                let survey = schema::Survey::create(fbb, &schema::SurveyArgs { request });
-                (schema::Body::Survey, survey.as_union_value())
-            }
-            PeerBody::SurveyResponse { request, certain, blank, last } => {
-                let (last_term, last_index) = last.unwrap_or_default();
-                let args = schema::SurveyResponseArgs {
-                    request,
-                    certain,
-                    blank,
-                    leads: last.is_some(),
-                    last_term: last_term.0,
-                    last_index: last_index.0,
-                };
-                let response = schema::SurveyResponse::create(fbb, &args);
-                (schema::Body::SurveyResponse, response.as_union_value())
-            }
-            PeerBody::State(message) => {
-                let table = schema::State::create(fbb, &hash_message_args(message));
-                (schema::Body::State, table.as_union_value())
-            }
-            _ => return None,
-        })
-    }
-
-    fn encode_body(&mut self, body: &PeerBody<'_>) -> EncodedBody {
-        let data = match body {
-            PeerBody::Propose { payload, .. } => Some(self.encoder.bytes(payload)),
-            _ => None,
-        };
-        let fbb = self.encoder.body();
-        macro_rules! table {
-            ($name:ident, $args:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
-                let args = schema::$args { $($field $(: $value)?),* };
-                (schema::Body::$name, schema::$name::create(fbb, &args).as_union_value())
-            }};
+    match *body {
+        PeerBody::PreVote { last_index, last_term } => {
+            table!(PreVote, PreVoteArgs { last_index: last_index.0, last_term: last_term.0 })
         }
-        match *body {
-            PeerBody::PreVote { last_index, last_term } => {
-                table!(PreVote, PreVoteArgs { last_index: last_index.0, last_term: last_term.0 })
-            }
-            PeerBody::PreVoteResponse { granted } => {
-                table!(PreVoteResponse, PreVoteResponseArgs { granted })
-            }
-            PeerBody::Vote { last_index, last_term, transfer } => table!(
-                Vote,
-                VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer }
-            ),
-            PeerBody::VoteResponse { granted } => {
-                table!(VoteResponse, VoteResponseArgs { granted })
-            }
-            PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-                table!(
-                    AppendReject,
-                    AppendRejectArgs {
-                        rejected_index: rejected_index.0,
-                        hint_index: hint_index.0,
-                        hint_term: hint_term.0,
-                        provisional,
-                    }
-                )
-            }
-            PeerBody::Heartbeat { commit_index, round } => {
-                table!(Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round })
-            }
-            PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
-                let (commit_index, promised, clock) = (commit_index.0, promised.0, clock.0);
-                table!(
-                    HeartbeatResponse,
-                    HeartbeatResponseArgs { round, commit_index, promised, clock, provisional }
-                )
-            }
-            PeerBody::ReadIndex { request } => {
-                table!(ReadIndex, ReadIndexArgs { request })
-            }
-            PeerBody::ReadIndexResponse { request, index } => {
-                let (known, index) = (index.is_some(), index.unwrap_or_default().0);
-                table!(ReadIndexResponse, ReadIndexResponseArgs { request, index, known })
-            }
-            PeerBody::TimeoutNow => table!(TimeoutNow, TimeoutNowArgs {}),
-            PeerBody::WhoLeads => table!(WhoLeads, WhoLeadsArgs {}),
-            PeerBody::Propose { request, kind, .. } => table!(
-                Propose,
-                ProposeArgs { request, kind: schema::EntryKind(kind), payload: data }
-            ),
-            PeerBody::ProposeResponse { request, result } => {
-                let (term, index) = result.unwrap_or_default();
-                let refusal = result.err();
-                table!(
-                    ProposeResponse,
-                    ProposeResponseArgs {
-                        request,
-                        term: term.0,
-                        index: index.0,
-                        refusal: schema::Refusal(refusal.map_or(0, |refusal| refusal.reason)),
-                        leader: refusal.and_then(|it| it.leader).unwrap_or_default().0,
-                    }
-                )
-            }
-            PeerBody::Append { .. }
-            | PeerBody::AppendResponse { .. }
-            | PeerBody::Whereabouts { .. }
-            | PeerBody::AdminRequest { .. }
-            | PeerBody::AdminReply { .. }
-            | PeerBody::SnapshotChunk { .. }
-            | PeerBody::SnapshotAck { .. }
-            | PeerBody::Survey { .. }
-            | PeerBody::SurveyResponse { .. }
-            | PeerBody::Users(_)
-            | PeerBody::PubSub(_)
-            | PeerBody::Room(_)
-            | PeerBody::Map { .. }
-            | PeerBody::Movement { .. }
-            | PeerBody::State(_) => unreachable!("encoded by others"),
-            PeerBody::Unknown { kind } => panic!("a message of unknown kind {kind} to send"),
+        PeerBody::PreVoteResponse { granted } => {
+            table!(PreVoteResponse, PreVoteResponseArgs { granted })
         }
+        PeerBody::Vote { last_index, last_term, transfer } => {
+            table!(Vote, VoteArgs { last_index: last_index.0, last_term: last_term.0, transfer })
+        }
+        PeerBody::VoteResponse { granted } => table!(VoteResponse, VoteResponseArgs { granted }),
+        PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
+            let rejected_index = rejected_index.0;
+            let (hint_index, hint_term) = (hint_index.0, hint_term.0);
+            let args = AppendRejectArgs { rejected_index, hint_index, hint_term, provisional };
+            table!(AppendReject, args)
+        }
+        PeerBody::Heartbeat { commit_index, round } => {
+            table!(Heartbeat, HeartbeatArgs { commit_index: commit_index.0, round })
+        }
+        PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
+            let (commit_index, promised, clock) = (commit_index.0, promised.0, clock.0);
+            let args = HeartbeatResponseArgs { round, commit_index, promised, clock, provisional };
+            table!(HeartbeatResponse, args)
+        }
+        PeerBody::ReadIndex { request } => table!(ReadIndex, ReadIndexArgs { request }),
+        PeerBody::ReadIndexResponse { request, index } => {
+            let (known, index) = (index.is_some(), index.unwrap_or_default().0);
+            table!(ReadIndexResponse, ReadIndexResponseArgs { request, index, known })
+        }
+        PeerBody::TimeoutNow => table!(TimeoutNow, TimeoutNowArgs {}),
+        PeerBody::WhoLeads => table!(WhoLeads, WhoLeadsArgs {}),
+        PeerBody::Propose { request, kind, payload } => {
+            let (kind, payload) = (schema::EntryKind(kind), Some(encoder.bytes(payload)));
+            table!(Propose, ProposeArgs { request, kind, payload })
+        }
+        PeerBody::ProposeResponse { request, result } => {
+            let (Term(term), Index(index)) = result.unwrap_or_default();
+            let refusal = schema::Refusal(result.err().map_or(0, |refusal| refusal.reason));
+            let leader = result.err().and_then(|refusal| refusal.leader).unwrap_or_default().0;
+            table!(ProposeResponse, ProposeResponseArgs { request, term, index, refusal, leader })
+        }
+        PeerBody::Whereabouts { committed, leader, configuration } => {
+            let (Term(committed_term), Index(committed_index)) = committed;
+            let (leader, configuration) = (leader.0, Some(encoder.bytes(configuration)));
+            let args = WhereaboutsArgs { committed_term, committed_index, leader, configuration };
+            table!(Whereabouts, args)
+        }
+        PeerBody::AdminRequest { request, body } => {
+            table!(AdminRequest, AdminRequestArgs { request, body: Some(encoder.bytes(body)) })
+        }
+        PeerBody::AdminReply { request, body } => {
+            table!(AdminReply, AdminReplyArgs { request, body: Some(encoder.bytes(body)) })
+        }
+        PeerBody::Users(UsersMessage { held, applied, stored, asks, table }) => {
+            let body = Some(encoder.bytes(table));
+            table!(Users, UsersArgs { held, applied, stored, asks, body })
+        }
+        PeerBody::Room(message) => {
+            let ranks = message.ranks().map(|ranks| encoder.bytes(ranks));
+            table!(Room, RoomArgs { ranks, ..message.schema_args() })
+        }
+        PeerBody::PubSub(body) => table!(PubSub, PubSubArgs { body: Some(encoder.bytes(body)) }),
+        PeerBody::Map { epoch, body } => {
+            table!(Map, MapArgs { epoch, body: Some(encoder.bytes(body)) })
+        }
+        PeerBody::Movement { body, sender: GroupId(sender), sent } => {
+            table!(Movement, MovementArgs { body: Some(encoder.bytes(body)), sender, sent })
+        }
+        PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
+            let (index, term, data) = (index.0, term.0, Some(encoder.bytes(data)));
+            table!(SnapshotChunk, SnapshotChunkArgs { transfer, index, term, offset, last, data })
+        }
+        PeerBody::SnapshotAck { transfer, next_offset, failed } => {
+            table!(SnapshotAck, SnapshotAckArgs { transfer, next_offset, failed })
+        }
+        PeerBody::Survey { request } => table!(Survey, SurveyArgs { request }),
+        PeerBody::SurveyResponse { request, certain, blank, last } => {
+            let (Term(last_term), Index(last_index)) = last.unwrap_or_default();
+            let leads = last.is_some();
+            let args = SurveyResponseArgs { request, certain, blank, leads, last_term, last_index };
+            table!(SurveyResponse, args)
+        }
+        PeerBody::State(message) => table!(State, hash_message_args(message)),
+        PeerBody::Append { .. } | PeerBody::AppendResponse { .. } => {
+            unreachable!("encoded by others")
+        }
+        PeerBody::Unknown { kind } => panic!("a message of unknown kind {kind} to send"),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::WireError;
 use crate::error::verified_root;
 use crate::flat::FlatTable;
 use crate::frame::{Frame, FrameKind};
-use crate::generated::peer as schema;
+use crate::generated::peer::{self as schema, Body};
 
 type TableVector<'a, T> = Vector<'a, ForwardsUOffset<T>>;
 type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
@@ -50,10 +50,8 @@ impl<'a> PeerBatchView<'a> {
 
     /// The messages: appends, acknowledgements, then all others, each in the order in which they were added.
     pub fn messages(&self) -> PeerMessageIter<'a> {
-        PeerMessageIter {
-            appends_and_acks: self.packed.clone(),
-            other_messages: self.tables.map(|tables| tables.iter()),
-        }
+        let other_messages = self.tables.map(|tables| tables.iter());
+        PeerMessageIter { appends_and_acks: self.packed.clone(), other_messages }
     }
 
     /// Returns the sender's clock samples, which must be processed after the messages.
@@ -81,7 +79,7 @@ impl<'a> Iterator for PeerMessageIter<'a> {
         self.appends_and_acks.next().or_else(|| {
             let message = self.other_messages.as_mut()?.next()?;
             let (group, term) = (GroupId(message.group()), Term(message.term()));
-            Some(PeerMessage { group, term, body: parse_body(&message) })
+            Some(PeerMessage { group, term, body: parse_body(&message).expect(MISSING_BODY_PANIC) })
         })
     }
 }
@@ -128,28 +126,27 @@ fn check_payloads(
 /// The panic message for a missing union value, which verification rules out.
 const MISSING_BODY_PANIC: &str = "the verifier requires the body that its type names";
 
-fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
-    match message.body_type() {
-        schema::Body::PreVote => {
-            let vote = message.body_as_pre_vote().expect(MISSING_BODY_PANIC);
+/// Parses the body of a message, or returns `None` if the body that its type names is missing.
+fn parse_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>> {
+    Some(match message.body_type() {
+        Body::PreVote => {
+            let vote = message.body_as_pre_vote()?;
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::PreVote { last_index, last_term }
         }
-        schema::Body::PreVoteResponse => {
-            let response = message.body_as_pre_vote_response().expect(MISSING_BODY_PANIC);
-            PeerBody::PreVoteResponse { granted: response.granted() }
+        Body::PreVoteResponse => {
+            PeerBody::PreVoteResponse { granted: message.body_as_pre_vote_response()?.granted() }
         }
-        schema::Body::Vote => {
-            let vote = message.body_as_vote().expect(MISSING_BODY_PANIC);
+        Body::Vote => {
+            let vote = message.body_as_vote()?;
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::Vote { last_index, last_term, transfer: vote.transfer() }
         }
-        schema::Body::VoteResponse => {
-            let response = message.body_as_vote_response().expect(MISSING_BODY_PANIC);
-            PeerBody::VoteResponse { granted: response.granted() }
+        Body::VoteResponse => {
+            PeerBody::VoteResponse { granted: message.body_as_vote_response()?.granted() }
         }
-        schema::Body::AppendReject => {
-            let reject = message.body_as_append_reject().expect(MISSING_BODY_PANIC);
+        Body::AppendReject => {
+            let reject = message.body_as_append_reject()?;
             PeerBody::AppendReject {
                 rejected_index: Index(reject.rejected_index()),
                 hint_index: Index(reject.hint_index()),
@@ -157,113 +154,93 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
                 provisional: reject.provisional(),
             }
         }
-        schema::Body::Heartbeat => {
-            let heartbeat = message.body_as_heartbeat().expect(MISSING_BODY_PANIC);
+        Body::Heartbeat => {
+            let heartbeat = message.body_as_heartbeat()?;
             let commit_index = Index(heartbeat.commit_index());
             PeerBody::Heartbeat { commit_index, round: heartbeat.round() }
         }
-        schema::Body::HeartbeatResponse => {
-            let response = message.body_as_heartbeat_response().expect(MISSING_BODY_PANIC);
+        Body::HeartbeatResponse => {
+            let response = message.body_as_heartbeat_response()?;
             let commit_index = Index(response.commit_index());
             let (round, promised) = (response.round(), Micros(response.promised()));
             let (clock, provisional) = (Time(response.clock()), response.provisional());
             PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
-        schema::Body::ReadIndex => {
-            let read = message.body_as_read_index().expect(MISSING_BODY_PANIC);
-            PeerBody::ReadIndex { request: read.request() }
-        }
-        schema::Body::ReadIndexResponse => {
-            let response = message.body_as_read_index_response().expect(MISSING_BODY_PANIC);
+        Body::ReadIndex => PeerBody::ReadIndex { request: message.body_as_read_index()?.request() },
+        Body::ReadIndexResponse => {
+            let response = message.body_as_read_index_response()?;
             let index = response.known().then(|| Index(response.index()));
             PeerBody::ReadIndexResponse { request: response.request(), index }
         }
-        schema::Body::Survey => {
-            let survey = message.body_as_survey().expect(MISSING_BODY_PANIC);
-            PeerBody::Survey { request: survey.request() }
-        }
-        schema::Body::SurveyResponse => {
-            parse_survey_response(&message.body_as_survey_response().expect(MISSING_BODY_PANIC))
-        }
-        schema::Body::TimeoutNow => PeerBody::TimeoutNow,
-        schema::Body::WhoLeads => PeerBody::WhoLeads,
-        schema::Body::Propose => {
-            let propose = message.body_as_propose().expect(MISSING_BODY_PANIC);
+        Body::Survey => PeerBody::Survey { request: message.body_as_survey()?.request() },
+        Body::SurveyResponse => parse_survey_response(&message.body_as_survey_response()?),
+        Body::TimeoutNow => PeerBody::TimeoutNow,
+        Body::WhoLeads => PeerBody::WhoLeads,
+        Body::Propose => {
+            let propose = message.body_as_propose()?;
             let (request, kind) = (propose.request(), propose.kind().0);
             PeerBody::Propose { request, kind, payload: bytes_or_empty(propose.payload()) }
         }
-        schema::Body::ProposeResponse => {
-            let response = message.body_as_propose_response().expect(MISSING_BODY_PANIC);
+        Body::ProposeResponse => {
+            let response = message.body_as_propose_response()?;
             let result = parse_propose_result(&response);
             PeerBody::ProposeResponse { request: response.request(), result }
         }
-        _ => parse_non_raft_body(message),
-    }
+        _ => parse_non_raft_body(message)?,
+    })
 }
 
 /// Parses a node-level message, as opposed to a message of Raft itself.
-fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
-    match message.body_type() {
-        schema::Body::SnapshotChunk => {
-            parse_chunk(&message.body_as_snapshot_chunk().expect(MISSING_BODY_PANIC))
-        }
-        schema::Body::SnapshotAck => {
-            let ack = message.body_as_snapshot_ack().expect(MISSING_BODY_PANIC);
+fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>> {
+    Some(match message.body_type() {
+        Body::SnapshotChunk => parse_chunk(&message.body_as_snapshot_chunk()?),
+        Body::SnapshotAck => {
+            let ack = message.body_as_snapshot_ack()?;
             let (transfer, next_offset) = (ack.transfer(), ack.next_offset());
             PeerBody::SnapshotAck { transfer, next_offset, failed: ack.failed() }
         }
-        schema::Body::Whereabouts => {
-            let location = message.body_as_whereabouts().expect(MISSING_BODY_PANIC);
+        Body::Whereabouts => {
+            let location = message.body_as_whereabouts()?;
             let committed = (Term(location.committed_term()), Index(location.committed_index()));
             let (leader, configuration) =
                 (NodeId(location.leader()), bytes_or_empty(location.configuration()));
             PeerBody::Whereabouts { committed, leader, configuration }
         }
-        schema::Body::AdminRequest => {
-            let admin = message.body_as_admin_request().expect(MISSING_BODY_PANIC);
+        Body::AdminRequest => {
+            let admin = message.body_as_admin_request()?;
             PeerBody::AdminRequest { request: admin.request(), body: bytes_or_empty(admin.body()) }
         }
-        schema::Body::AdminReply => {
-            let reply = message.body_as_admin_reply().expect(MISSING_BODY_PANIC);
+        Body::AdminReply => {
+            let reply = message.body_as_admin_reply()?;
             PeerBody::AdminReply { request: reply.request(), body: bytes_or_empty(reply.body()) }
         }
-        schema::Body::Users => {
-            let users = message.body_as_users().expect(MISSING_BODY_PANIC);
+        Body::Users => {
+            let users = message.body_as_users()?;
             let (held, applied, stored) = (users.held(), users.applied(), users.stored());
             let (asks, table) = (users.asks(), bytes_or_empty(users.body()));
             PeerBody::Users(UsersMessage { held, applied, stored, asks, table })
         }
-        schema::Body::PubSub => PeerBody::PubSub(bytes_or_empty(
-            message.body_as_pub_sub().expect(MISSING_BODY_PANIC).body(),
-        )),
-        schema::Body::Map => {
-            let map = message.body_as_map().expect(MISSING_BODY_PANIC);
+        Body::PubSub => PeerBody::PubSub(bytes_or_empty(message.body_as_pub_sub()?.body())),
+        Body::Map => {
+            let map = message.body_as_map()?;
             PeerBody::Map { epoch: map.epoch(), body: bytes_or_empty(map.body()) }
         }
-        schema::Body::Movement => {
-            let movement = message.body_as_movement().expect(MISSING_BODY_PANIC);
+        Body::Movement => {
+            let movement = message.body_as_movement()?;
             let (sender, sent) = (GroupId(movement.sender()), movement.sent());
             PeerBody::Movement { body: bytes_or_empty(movement.body()), sender, sent }
         }
-        schema::Body::Room => {
-            super::MemoryMessage::decode(&message.body_as_room().expect(MISSING_BODY_PANIC))
-                .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room)
-        }
-        schema::Body::State => {
-            parse_hash_message(&message.body_as_state().expect(MISSING_BODY_PANIC))
-        }
+        Body::Room => super::MemoryMessage::decode(&message.body_as_room()?)
+            .map_or(PeerBody::Unknown { kind: Body::Room.0 }, PeerBody::Room),
+        Body::State => parse_hash_message(&message.body_as_state()?),
         other => PeerBody::Unknown { kind: other.0 },
-    }
+    })
 }
 
 fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a> {
     let last = (Term(response.last_term()), Index(response.last_index()));
-    PeerBody::SurveyResponse {
-        request: response.request(),
-        certain: response.certain(),
-        blank: response.blank(),
-        last: response.leads().then_some(last),
-    }
+    let (request, certain, blank) = (response.request(), response.certain(), response.blank());
+    PeerBody::SurveyResponse { request, certain, blank, last: response.leads().then_some(last) }
 }
 
 fn parse_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
@@ -277,7 +254,7 @@ fn parse_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
         Topic::Undecided => HashMessage::Undecided { index, hash },
         Topic::Wants => HashMessage::Wants,
         // The message subtype is unknown, because a newer release sent it.
-        _ => return PeerBody::Unknown { kind: schema::Body::State.0 },
+        _ => return PeerBody::Unknown { kind: Body::State.0 },
     })
 }
 

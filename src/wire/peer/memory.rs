@@ -2,7 +2,7 @@
 
 use sunstar_base::Index;
 
-use crate::generated::peer as schema;
+use crate::generated::peer::{self as schema, RoomArgs, RoomTopic as Topic};
 
 /// A message about memory for a group's state. Sizes are in bytes, and cover the whole state unless they are named `data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,11 +106,10 @@ impl<'a> MemoryMessage<'a> {
         if let Self::Report { ranks, .. } = self { Some(ranks) } else { None }
     }
 
-    pub(super) fn schema_args<'b>(self) -> schema::RoomArgs<'b> {
-        use schema::RoomTopic as Topic;
-        let none = schema::RoomArgs::default();
+    pub(super) fn schema_args<'b>(self) -> RoomArgs<'b> {
+        let none = RoomArgs::default();
         match self {
-            Self::Ask(request) => schema::RoomArgs {
+            Self::Ask(request) => RoomArgs {
                 topic: if request.fence.is_some() { Topic::Ask } else { Topic::AskForLane },
                 number: request.number,
                 size: request.size,
@@ -128,38 +127,28 @@ impl<'a> MemoryMessage<'a> {
                     ReservationStatus::Exhausted => Topic::Exhausted,
                     ReservationStatus::Evicting => Topic::Evicting,
                 };
-                schema::RoomArgs { topic, number, bytes, memory, ..none }
+                RoomArgs { topic, number, bytes, memory, ..none }
             }
-            Self::Reclaim => schema::RoomArgs { topic: Topic::Reclaim, ..none },
-            Self::Stalled { bytes } => schema::RoomArgs { topic: Topic::Stalled, bytes, ..none },
-            Self::Shrink { bytes } => schema::RoomArgs { topic: Topic::Shrink, bytes, ..none },
-            Self::Survey { number } => schema::RoomArgs { topic: Topic::Survey, number, ..none },
+            Self::Reclaim => RoomArgs { topic: Topic::Reclaim, ..none },
+            Self::Stalled { bytes } => RoomArgs { topic: Topic::Stalled, bytes, ..none },
+            Self::Shrink { bytes } => RoomArgs { topic: Topic::Shrink, bytes, ..none },
+            Self::Survey { number } => RoomArgs { topic: Topic::Survey, number, ..none },
             Self::Report { number, data, unsure, evictable, spared, .. } => {
-                let topic = Topic::Report;
-                schema::RoomArgs { topic, number, data, unsure, evictable, spared, ..none }
+                RoomArgs { topic: Topic::Report, number, data, unsure, evictable, spared, ..none }
             }
             Self::Evict { bytes, data, rank_min } => {
-                schema::RoomArgs { topic: Topic::Evict, bytes, data, least: rank_min, ..none }
+                RoomArgs { topic: Topic::Evict, bytes, data, least: rank_min, ..none }
             }
         }
     }
 
     /// Decodes a message; `None` if its subtype is unknown because a newer release sent it.
     pub(super) fn decode(table: &schema::Room<'a>) -> Option<Self> {
-        use schema::RoomTopic as Topic;
         let (number, bytes) = (table.number(), table.bytes());
         let (size, least, needed) = (table.size(), table.least(), table.needed());
-        let no_eviction = table.spared() != 0;
+        let (desired, no_eviction) = (bytes, table.spared() != 0);
         let request = |fence| {
-            Self::Ask(ReserveRequest {
-                number,
-                size,
-                least,
-                needed,
-                desired: bytes,
-                fence,
-                no_eviction,
-            })
+            Self::Ask(ReserveRequest { number, size, least, needed, desired, fence, no_eviction })
         };
         let offer =
             |verdict| Self::Offer(MemoryOffer { number, bytes, verdict, memory: table.memory() });

@@ -9,7 +9,7 @@ use sunstar_base::{GroupId, Index, Term};
 use super::{PeerBody, PeerEntry, PeerMessage};
 use crate::WireError;
 use crate::flat::FlatTable;
-use crate::generated::peer as schema;
+use crate::generated::peer::{self as schema, PeerBatch};
 
 pub(super) type EntriesRow = [u8; size_of::<schema::Entries>()];
 
@@ -45,14 +45,12 @@ impl<'a> PackedMessages<'a> {
     /// # Errors
     /// If their vectors are out of bounds, or have inconsistent counts or lengths.
     pub(super) fn parse(batch: &FlatTable<'a>) -> Result<Self, WireError> {
-        let payloads = batch.vector::<1>(schema::PeerBatch::VT_PAYLOADS)?.unwrap_or_default();
+        let payloads = batch.vector::<1>(PeerBatch::VT_PAYLOADS)?.unwrap_or_default();
         let packed = Self {
-            appends: batch.vector(schema::PeerBatch::VT_APPENDS)?.unwrap_or_default(),
-            entries: batch.vector(schema::PeerBatch::VT_ENTRIES)?.unwrap_or_default(),
+            appends: batch.vector(PeerBatch::VT_APPENDS)?.unwrap_or_default(),
+            entries: batch.vector(PeerBatch::VT_ENTRIES)?.unwrap_or_default(),
             payloads: payloads.as_flattened(),
-            acknowledgements: batch
-                .vector(schema::PeerBatch::VT_ACKNOWLEDGEMENTS)?
-                .unwrap_or_default(),
+            acknowledgements: batch.vector(PeerBatch::VT_ACKNOWLEDGEMENTS)?.unwrap_or_default(),
         };
         let counts = packed.appends.iter().map(|&row| schema::Entries(row).count() as usize);
         if counts.sum::<usize>() != packed.entries.len() {

@@ -40,16 +40,13 @@ fn entries_arrive_as_they_were_sent() {
     let mut random = fastrand::Rng::with_seed(5);
     let mut builder = PeerBatchBuilder::new();
     for _ in 0..200 {
-        let appends: Vec<Vec<(u64, u8, Vec<u8>)>> = (0..random.usize(1..10))
-            .map(|_| {
-                (0..random.usize(..10))
-                    .map(|_| {
-                        let payload = (0..random.usize(..300)).map(|_| random.u8(..)).collect();
-                        (random.u64(..), random.u8(..), payload)
-                    })
-                    .collect()
-            })
-            .collect();
+        let mut appends: Vec<Vec<(u64, u8, Vec<u8>)>> = vec![Vec::new(); random.usize(1..10)];
+        for append in &mut appends {
+            for _ in 0..random.usize(..10) {
+                let payload = (0..random.usize(..300)).map(|_| random.u8(..)).collect();
+                append.push((random.u64(..), random.u8(..), payload));
+            }
+        }
         let entry = |(number, kind, payload): &(u64, u8, Vec<u8>)| PeerEntry {
             term: Term(number ^ 1),
             timestamp: *number,

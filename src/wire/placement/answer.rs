@@ -39,6 +39,11 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
     let plain = |refusal| AnswerArgs { refusal, address, ..AnswerArgs::default() };
     let with_group = |code, GroupId(group)| AnswerArgs { group, ..plain(code) };
     let with_node = |code, NodeId(node)| AnswerArgs { node, ..plain(code) };
+    let with_counts = |code, count, left| AnswerArgs {
+        count: saturating_u32(count),
+        left: saturating_u32(left),
+        ..plain(code)
+    };
     match *refusal {
         Refusal::NoChange => plain(Code::NoChange),
         Refusal::MetaGroup => plain(Code::MetaGroup),
@@ -47,32 +52,24 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
         Refusal::NotLeaving(group) => with_group(Code::NotLeaving, group),
         Refusal::LastGroup => plain(Code::LastGroup),
         Refusal::TooManyGroups => plain(Code::TooManyGroups),
-        Refusal::TooManyLanes { lanes, replicas } => AnswerArgs {
-            count: saturating_u32(lanes),
-            left: saturating_u32(replicas),
-            ..plain(Code::TooManyLanes)
-        },
-        Refusal::InvalidReplicaCount { replicas, nodes } => AnswerArgs {
-            count: saturating_u32(replicas),
-            left: saturating_u32(nodes),
-            ..plain(Code::Replicas)
-        },
+        Refusal::TooManyLanes { lanes, replicas } => {
+            with_counts(Code::TooManyLanes, lanes, replicas)
+        }
+        Refusal::InvalidReplicaCount { replicas, nodes } => {
+            with_counts(Code::Replicas, replicas, nodes)
+        }
         Refusal::UnknownNode(node) => with_node(Code::UnknownNode, node),
         Refusal::TooManyNodes => plain(Code::TooManyNodes),
         Refusal::Recovering => plain(Code::Recovering),
         Refusal::ZeroNode => plain(Code::ZeroNode),
-        Refusal::LongAddress { length } => {
-            AnswerArgs { count: saturating_u32(length), ..plain(Code::LongAddress) }
-        }
+        Refusal::LongAddress { length } => with_counts(Code::LongAddress, length, 0),
         Refusal::AddressTaken { node, ref address } => {
             assert!(address.len() <= ADDRESS_MAX, "{} bytes were refused", address.len());
             with_node(Code::AddressTaken, node)
         }
-        Refusal::TooFewNodes { group, replicas, left } => AnswerArgs {
-            count: saturating_u32(replicas),
-            left: saturating_u32(left),
-            ..with_group(Code::TooFewNodes, group)
-        },
+        Refusal::TooFewNodes { group, replicas, left } => {
+            AnswerArgs { group: group.0, ..with_counts(Code::TooFewNodes, replicas, left) }
+        }
         Refusal::NotDrained(node) => with_node(Code::NotDrained, node),
     }
 }

@@ -4,15 +4,20 @@ use flatbuffers::{UnionWIPOffset, Vector, WIPOffset};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::amendment::{build_amendment, parse_amendment};
+use super::catalogue::{build_catalogue_change, parse_catalogue_change};
 use super::layout::{build_layout, parse_layout};
+use super::policy::{build_policy_change, build_step, parse_placement_step, parse_policy_change};
 use super::{
     Body, Command, MapBytesError, Node, SLOTS_MAX, aligned_copy, build_group_ids, build_identities,
-    build_node, build_node_ids, catalogue, finish_body, node_ids_of, parse_group_ids,
-    parse_identities, parse_node, policy,
+    build_node, build_node_ids, finish_body, node_ids_of, parse_group_ids, parse_identities,
+    parse_node,
 };
 use crate::WireError;
 use crate::error::{check_count, verified_root};
-use crate::generated::map as schema;
+use crate::generated::map::{self as schema, Order};
+
+/// A command's union tag, and the offset of its table.
+type EncodedOrder = (Order, WIPOffset<UnionWIPOffset>);
 
 /// Encodes a command. The slots of a move are sorted and deduplicated.
 pub fn encode_command(command: &Command) -> Vec<u8> {
@@ -49,142 +54,116 @@ pub fn author_of_command(bytes: &[u8]) -> Option<String> {
     verified_root::<schema::Command<'_>>(&aligned_copy(bytes)).ok()?.author().map(str::to_owned)
 }
 
-fn build_order(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<UnionWIPOffset>) {
-    use schema::Order;
+fn build_order(command: &Command, body: &mut Body) -> EncodedOrder {
+    macro_rules! table {
+        ($name:ident, $args:expr) => {{
+            let args = $args;
+            (Order::$name, schema::$name::create(body, &args).as_union_value())
+        }};
+    }
     match command {
         Command::Amended(plain, _) => build_order(plain, body),
         &Command::Join { groups, lanes, ref incarnations } => {
             let incarnations = build_identities(incarnations, body);
-            let args = schema::JoinArgs { groups, incarnations, lanes };
-            let order = schema::Join::create(body, &args);
-            (Order::Join, order.as_union_value())
+            table!(Join, schema::JoinArgs { groups, incarnations, lanes })
         }
         Command::Leave { groups } => {
             let groups = Some(build_group_ids(groups, body));
-            let order = schema::Leave::create(body, &schema::LeaveArgs { groups });
-            (Order::Leave, order.as_union_value())
+            table!(Leave, schema::LeaveArgs { groups })
         }
         Command::Move { slots, to } => {
             let slots = Some(body.create_vector(&slots_to_ranges(slots)));
-            let order = schema::Move::create(body, &schema::MoveArgs { slots, to: to.0 });
-            (Order::Move, order.as_union_value())
+            table!(Move, schema::MoveArgs { slots, to: to.0 })
         }
         Command::AddNode(node) => build_add_node(node, None, body),
         Command::AddNodeIn(node, zone) => build_add_node(node, Some(zone), body),
         Command::SetPolicy(it) => {
-            (Order::SetPolicy, policy::build_policy_change(it, body).as_union_value())
+            (Order::SetPolicy, build_policy_change(it, body).as_union_value())
         }
-        Command::Take(step) => (Order::Step, policy::build_step(step, body).as_union_value()),
+        Command::Take(step) => (Order::Step, build_step(step, body).as_union_value()),
         Command::Catalogue(it) => {
-            (Order::ChangeCatalogue, catalogue::build_catalogue_change(it, body).as_union_value())
+            (Order::ChangeCatalogue, build_catalogue_change(it, body).as_union_value())
         }
-        &Command::Drain(NodeId(node)) => {
-            let order = schema::Drain::create(body, &schema::DrainArgs { node });
-            (Order::Drain, order.as_union_value())
-        }
-        &Command::Undrain(NodeId(node)) => {
-            let order = schema::Undrain::create(body, &schema::UndrainArgs { node });
-            (Order::Undrain, order.as_union_value())
-        }
-        &Command::RemoveNode(NodeId(node)) => {
-            let order = schema::RemoveNode::create(body, &schema::RemoveNodeArgs { node });
-            (Order::RemoveNode, order.as_union_value())
-        }
-        &Command::Forget(GroupId(group)) => {
-            let order = schema::Forget::create(body, &schema::ForgetArgs { group });
-            (Order::Forget, order.as_union_value())
-        }
+        &Command::Drain(NodeId(node)) => table!(Drain, schema::DrainArgs { node }),
+        &Command::Undrain(NodeId(node)) => table!(Undrain, schema::UndrainArgs { node }),
+        &Command::RemoveNode(NodeId(node)) => table!(RemoveNode, schema::RemoveNodeArgs { node }),
+        &Command::Forget(GroupId(group)) => table!(Forget, schema::ForgetArgs { group }),
         &Command::SetMembers { group: GroupId(group), ref members, epoch: since } => {
             let members = Some(build_node_ids(members, body));
-            let args = schema::SetMembersArgs { group, members, since };
-            let order = schema::SetMembers::create(body, &args);
-            (Order::SetMembers, order.as_union_value())
+            table!(SetMembers, schema::SetMembersArgs { group, members, since })
         }
         &Command::SetLeader { group: GroupId(group), leader: NodeId(leader) } => {
-            let order = schema::SetLeader::create(body, &schema::SetLeaderArgs { group, leader });
-            (Order::SetLeader, order.as_union_value())
+            table!(SetLeader, schema::SetLeaderArgs { group, leader })
         }
         &Command::Arrange(layout) => {
-            let args = schema::ArrangeArgs { layout: build_layout(layout, body) };
-            (Order::Arrange, schema::Arrange::create(body, &args).as_union_value())
+            table!(Arrange, schema::ArrangeArgs { layout: build_layout(layout, body) })
         }
     }
 }
 
-fn build_add_node(
-    node: &Node,
-    zone: Option<&str>,
-    body: &mut Body,
-) -> (schema::Order, WIPOffset<UnionWIPOffset>) {
+fn build_add_node(node: &Node, zone: Option<&str>, body: &mut Body) -> EncodedOrder {
     let (node, zone) = (Some(build_node(node, body)), zone.map(|zone| body.create_string(zone)));
     let order = schema::AddNode::create(body, &schema::AddNodeArgs { node, zone });
-    (schema::Order::AddNode, order.as_union_value())
+    (Order::AddNode, order.as_union_value())
 }
 
 fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
     Ok(match command.order_type() {
-        schema::Order::Join => {
-            let order = command.order_as_join().expect(VERIFIER_INVARIANT);
+        Order::Join => {
+            let order = verified(command.order_as_join());
             let incarnations = parse_identities(order.incarnations())?;
             Command::Join { groups: order.groups(), lanes: order.lanes(), incarnations }
         }
-        schema::Order::Leave => {
-            let groups = command.order_as_leave().expect(VERIFIER_INVARIANT).groups();
+        Order::Leave => {
+            let groups = verified(command.order_as_leave()).groups();
             Command::Leave { groups: parse_group_ids(Some(groups))? }
         }
-        schema::Order::Move => {
-            let order = command.order_as_move().expect(VERIFIER_INVARIANT);
+        Order::Move => {
+            let order = verified(command.order_as_move());
             Command::Move { slots: ranges_to_slots(order.slots())?, to: GroupId(order.to()) }
         }
-        schema::Order::AddNode => {
-            let order = command.order_as_add_node().expect(VERIFIER_INVARIANT);
+        Order::AddNode => {
+            let order = verified(command.order_as_add_node());
             match (parse_node(&order.node())?, order.zone()) {
                 (node, None) => Command::AddNode(node),
                 (node, Some(zone)) => Command::AddNodeIn(node, zone.to_owned()),
             }
         }
-        schema::Order::SetPolicy => Command::SetPolicy(policy::parse_policy_change(
-            &command.order_as_set_policy().expect(VERIFIER_INVARIANT),
-        )?),
-        schema::Order::Step => Command::Take(policy::parse_placement_step(
-            &command.order_as_step().expect(VERIFIER_INVARIANT),
-        )?),
-        schema::Order::ChangeCatalogue => Command::Catalogue(catalogue::parse_catalogue_change(
-            &command.order_as_change_catalogue().expect(VERIFIER_INVARIANT),
-        )),
-        schema::Order::Drain => {
-            Command::Drain(NodeId(command.order_as_drain().expect(VERIFIER_INVARIANT).node()))
+        Order::SetPolicy => {
+            Command::SetPolicy(parse_policy_change(&verified(command.order_as_set_policy()))?)
         }
-        schema::Order::Undrain => {
-            Command::Undrain(NodeId(command.order_as_undrain().expect(VERIFIER_INVARIANT).node()))
+        Order::Step => Command::Take(parse_placement_step(&verified(command.order_as_step()))?),
+        Order::ChangeCatalogue => Command::Catalogue(parse_catalogue_change(&verified(
+            command.order_as_change_catalogue(),
+        ))),
+        Order::Drain => Command::Drain(NodeId(verified(command.order_as_drain()).node())),
+        Order::Undrain => Command::Undrain(NodeId(verified(command.order_as_undrain()).node())),
+        Order::RemoveNode => {
+            Command::RemoveNode(NodeId(verified(command.order_as_remove_node()).node()))
         }
-        schema::Order::RemoveNode => Command::RemoveNode(NodeId(
-            command.order_as_remove_node().expect(VERIFIER_INVARIANT).node(),
-        )),
-        schema::Order::Forget => {
-            Command::Forget(GroupId(command.order_as_forget().expect(VERIFIER_INVARIANT).group()))
-        }
-        schema::Order::SetMembers => {
-            let order = command.order_as_set_members().expect(VERIFIER_INVARIANT);
+        Order::Forget => Command::Forget(GroupId(verified(command.order_as_forget()).group())),
+        Order::SetMembers => {
+            let order = verified(command.order_as_set_members());
             let (group, epoch) = (GroupId(order.group()), order.since());
             Command::SetMembers { group, members: node_ids_of(Some(order.members()))?, epoch }
         }
-        schema::Order::SetLeader => {
-            let order = command.order_as_set_leader().expect(VERIFIER_INVARIANT);
+        Order::SetLeader => {
+            let order = verified(command.order_as_set_leader());
             Command::SetLeader { group: GroupId(order.group()), leader: NodeId(order.leader()) }
         }
-        schema::Order::Arrange => Command::Arrange(parse_layout(
-            command.order_as_arrange().expect(VERIFIER_INVARIANT).layout(),
-        )?),
-        other => {
-            let what = "the shard master's command";
-            return Err(WireError::UnknownValue { what, number: other.0 });
+        Order::Arrange => {
+            Command::Arrange(parse_layout(verified(command.order_as_arrange()).layout())?)
+        }
+        Order(number) => {
+            return Err(WireError::UnknownValue { what: "the shard master's command", number });
         }
     })
 }
 
-/// The panic message for a missing union value, which verification rules out.
-const VERIFIER_INVARIANT: &str = "the verifier requires the order that its type names";
+/// Unwraps a union value, whose presence the verifier has checked.
+fn verified<T>(order: Option<T>) -> T {
+    order.expect("the verifier requires the order that its type names")
+}
 
 fn slots_to_ranges(slots: &[Slot]) -> Vec<schema::Slots> {
     let set: SlotSet = slots.iter().copied().collect();

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::WireError;
 use crate::error::check_count;
-use crate::generated::map::{self as schema, StepKind as Kind};
+use crate::generated::map::{self as schema, StepArgs, StepKind as Kind};
 
 /// Encodes a policy. The default is omitted, which keeps the encoding of earlier cluster versions.
 pub(super) fn build_policy(
@@ -131,8 +131,7 @@ fn parse_zones(
 
 pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step<'static>> {
     let why = Some(body.create_string(&step.reason));
-    let plain =
-        |kind| schema::StepArgs { kind, epoch: step.epoch, why, ..schema::StepArgs::default() };
+    let plain = |kind| StepArgs { kind, epoch: step.epoch, why, ..StepArgs::default() };
     let args = match &step.action {
         Action::Place { groups, lost_nodes } => {
             let build = |(GroupId(group), members): &(GroupId, Vec<NodeId>)| {
@@ -143,10 +142,10 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
             let groups: Vec<_> = groups.iter().map(build).collect();
             let (groups, nodes) =
                 (Some(body.create_vector(&groups)), Some(build_node_ids(lost_nodes, body)));
-            schema::StepArgs { groups, nodes, ..plain(Kind::Place) }
+            StepArgs { groups, nodes, ..plain(Kind::Place) }
         }
-        &Action::ReinstateNode(NodeId(node)) => schema::StepArgs { node, ..plain(Kind::Welcome) },
-        Action::AddGroup { members, incarnations } => schema::StepArgs {
+        &Action::ReinstateNode(NodeId(node)) => StepArgs { node, ..plain(Kind::Welcome) },
+        Action::AddGroup { members, incarnations } => StepArgs {
             nodes: Some(build_node_ids(members, body)),
             incarnations: build_identities(incarnations, body),
             ..plain(Kind::AddGroup)
@@ -155,10 +154,10 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
             let ranges: Vec<_> =
                 ranges.iter().map(|&(first, last)| schema::Slots::new(first, last)).collect();
             let slots = Some(body.create_vector(&ranges));
-            schema::StepArgs { group: from.0, to: to.0, slots, ..plain(Kind::MoveSlots) }
+            StepArgs { group: from.0, to: to.0, slots, ..plain(Kind::MoveSlots) }
         }
         &Action::SetLeader(GroupId(group), NodeId(node)) => {
-            schema::StepArgs { group, node, ..plain(Kind::Lead) }
+            StepArgs { group, node, ..plain(Kind::Lead) }
         }
     };
     schema::Step::create(body, &args)

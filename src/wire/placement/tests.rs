@@ -43,6 +43,8 @@ fn sample_map() -> Map {
 }
 
 fn sample_change() -> Change {
+    let old_nodes = vec![sample_node(1), sample_node(3)];
+    let old_groups = vec![sample_group(1), sample_group(2)];
     Change {
         layout: Layout::Manual,
         author: Some("ann@10.0.0.9:1".to_owned()),
@@ -50,14 +52,8 @@ fn sample_change() -> Change {
         at: WallTime(1 << 50),
         reason: Reason::Leave { groups: vec![GroupId(4)] },
         moved_ranges: sample_map().slot_ranges,
-        node_diff: ListDiff {
-            new: vec![NodeId(2)],
-            old_items: vec![sample_node(1), sample_node(3)],
-        },
-        group_diff: ListDiff {
-            new: vec![GroupId(4)],
-            old_items: vec![sample_group(1), sample_group(2)],
-        },
+        node_diff: ListDiff { new: vec![NodeId(2)], old_items: old_nodes },
+        group_diff: ListDiff { new: vec![GroupId(4)], old_items: old_groups },
         old_meta_group: Some(sample_group(0)),
         drain_diff: vec![NodeId(1)],
         toggled_leaving: vec![GroupId(1)],
@@ -182,10 +178,8 @@ fn values_round_trip_at_any_alignment() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
     assert_eq!(decode_map_parts(&encode_map_parts(&sample_map())), Ok(sample_map()));
     assert_eq!(decode_master_parts(&master_bytes(&sample_master())), Ok(sample_master()));
-    assert_eq!(
-        decode_master_parts(&shifted(master_bytes(&sample_master()))[1..]),
-        Ok(sample_master())
-    );
+    let decoded = decode_master_parts(&shifted(master_bytes(&sample_master()))[1..]);
+    assert_eq!(decoded, Ok(sample_master()));
     for command in sample_commands() {
         assert_eq!(round_trip(&command), Ok(command));
     }

@@ -102,15 +102,13 @@ impl MarkerFile {
         let lines = &mut lines;
         let is_valid = |it: &u64| *it >= SEGMENT_BYTES_MIN && it.is_multiple_of(BLOCK as u64);
         let segment = |word: &str| word.parse().ok().map(SegmentId);
+        let parse_segments = |text: &str| text.split_whitespace().map(segment).collect();
         Some(Self {
             node: NodeId(next_number(lines, "node")?),
             incarnation: Incarnation(next_number(lines, "incarnation")?),
             seed: next_number(lines, "seed")?,
             segment_bytes: next_number(lines, "segment-bytes").filter(is_valid)?,
-            segments: next_field(lines, "segments")?
-                .split_whitespace()
-                .map(segment)
-                .collect::<Option<_>>()?,
+            segments: next_field(lines, "segments").and_then(parse_segments)?,
             log_end_at_close: (
                 BatchNumber(next_number(lines, "closed-at-batch")?),
                 SegmentId(next_number(lines, "closed-in-segment")?),

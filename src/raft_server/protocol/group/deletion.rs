@@ -8,9 +8,9 @@ use super::pending_work::Backlog;
 use super::salvage::unapplied_entries;
 use crate::api::config::LANES_MAX;
 use crate::api::error::Reason;
-use crate::parts::StorageError;
+use crate::parts::{StorageError, StoredLog};
 use crate::protocol::context::Context;
-use crate::protocol::jobs::{Job, JobResult, LoadedGroup};
+use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::payload::Payload;
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
@@ -28,8 +28,8 @@ impl Deletion {
         report: JobResult,
     ) -> Result<(), Reason> {
         match report {
-            JobResult::Load(Ok(Some(loaded))) => {
-                let tombstone = tombstone_of(loaded);
+            JobResult::Load(Ok(Some((snapshot, logs)))) => {
+                let tombstone = tombstone_of(snapshot.header, logs);
                 let (founders, roster) = (&tombstone.founding.config.members, &tombstone.roster);
                 let could_found =
                     roster.is_imported() || founders.voters.contains_key(&context.node());
@@ -69,11 +69,10 @@ impl Deletion {
 }
 
 /// Builds the snapshot header that marks the group as deleted here, with the members after all logged changes.
-fn tombstone_of((snapshot, logs): LoadedGroup) -> SnapshotHeader {
-    let mut header = SnapshotHeader { body_kind: SnapshotBodyKind::Tombstone, ..snapshot.header };
-    for change in
-        unapplied_entries(&header, logs).iter().filter_map(|it| Payload::decode_change(&it.payload))
-    {
+fn tombstone_of(mut header: SnapshotHeader, logs: Vec<StoredLog>) -> SnapshotHeader {
+    header.body_kind = SnapshotBodyKind::Tombstone;
+    let entries = unapplied_entries(&header, logs);
+    for change in entries.iter().filter_map(|it| Payload::decode_change(&it.payload)) {
         // Ignore errors, because an invalid change leaves the membership unchanged.
         _ = header.roster.apply(&change, header.founding.config.lanes, |_| false);
     }

@@ -41,13 +41,9 @@ impl Importer {
         let roster = Roster { generation: IMPORT_GENERATION, members, ..founding.first_roster() };
         let ExportPreamble { applied_count: commands, log_time, .. } = import.preamble;
         let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding.log_ids(import.group)) };
+        let (index, term) = (SNAPSHOT_INDEX, SNAPSHOT_TERM);
         for point in cut.lanes.values_mut() {
-            *point = Point {
-                index: SNAPSHOT_INDEX,
-                term: SNAPSHOT_TERM,
-                timestamp: log_time,
-                ..Point::default()
-            };
+            *point = Point { index, term, timestamp: log_time, ..Point::default() };
         }
         let header =
             SnapshotHeader { founding, roster, commands, cut, body_kind: SnapshotBodyKind::PLAIN };
@@ -70,11 +66,8 @@ impl Importer {
         match stored.map(|snapshot| snapshot.header.body_kind) {
             None => {
                 let roster = self.header.founding.first_roster();
-                let tombstone = SnapshotHeader {
-                    roster,
-                    body_kind: SnapshotBodyKind::Tombstone,
-                    ..self.header.clone()
-                };
+                let body_kind = SnapshotBodyKind::Tombstone;
+                let tombstone = SnapshotHeader { roster, body_kind, ..self.header.clone() };
                 work.save_empty_snapshot(context, tombstone);
             }
             Some(SnapshotBodyKind::Tombstone) => self.write_logs(context, work, &import.preamble),

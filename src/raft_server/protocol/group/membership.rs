@@ -205,10 +205,8 @@ impl Replica {
         joins: bool,
     ) {
         let roster = self.newest_membership();
-        if joins
-            && !roster.has_member(sender.node)
-            && work.commands.bytes() < context.config.pending_bytes_max
-        {
+        let has_capacity = work.commands.bytes() < context.config.pending_bytes_max;
+        if joins && !roster.has_member(sender.node) && has_capacity {
             self.admit_joiner(context, work, sender);
         }
         let is_untouched =
@@ -224,11 +222,8 @@ impl Replica {
     }
 
     fn admit_joiner(&self, context: &mut Context, work: &mut Backlog, joiner: &SenderInfo<'_>) {
-        let (node, group, change) = (
-            joiner.node,
-            self.id,
-            MembershipChange::AdmitJoiner(joiner.node, joiner.address.into()),
-        );
+        let (node, group) = (joiner.node, self.id);
+        let change = MembershipChange::AdmitJoiner(node, joiner.address.into());
         // Validate before proposing: a joining node retries until it is a member, so failing changes would fill the log.
         let tried =
             self.newest_membership().clone().apply(&change, self.charter.config.lanes, |_| false);

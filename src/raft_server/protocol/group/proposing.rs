@@ -42,9 +42,10 @@ impl Replica {
         while let Some(buffer) = commands.next_payload(context.now)
             && self.can_accept_entry(context, &self.lanes[at], buffer.len())
         {
-            let at = match Payload::decode_request(buffer)
-                .map(|it| self.may_propose_change(context, &it))
-            {
+            let may_propose = Payload::decode_request(buffer).map(|(change, expected)| {
+                self.may_propose_change(context, &change, expected.as_ref())
+            });
+            let at = match may_propose {
                 None => at,
                 Some(Ok(true)) => 0,
                 Some(Ok(false)) => break,
@@ -81,16 +82,17 @@ impl Replica {
     fn may_propose_change(
         &self,
         context: &Context,
-        request: &(MembershipChange, Option<Members>),
+        change: &MembershipChange,
+        expected: Option<&Members>,
     ) -> Result<bool, Reason> {
-        let (lane, peers, is_conditional) = (&self.lanes[0], &context.peers, request.1.is_some());
+        let (lane, peers, is_conditional) = (&self.lanes[0], &context.peers, expected.is_some());
         let is_older =
             |&node: &_| is_conditional && peers.is_up(node) && peers.health(node).is_none();
         if let Some(node) = self.peers().find(is_older) {
             return Err(Reason::OlderMember(node));
         }
         if lane.takes_proposals() {
-            return Ok(self.validate_change(request)?);
+            return Ok(self.validate_change(change, expected)?);
         }
         let leader_validates =
             lane.raft.leader().is_some_and(|leader| peers.health(leader).is_some());
@@ -100,7 +102,8 @@ impl Replica {
     /// Validates a change on the leader. Returns `Ok(false)` while earlier changes are not yet applied.
     fn validate_change(
         &self,
-        (change, expected): &(MembershipChange, Option<Members>),
+        change: &MembershipChange,
+        expected: Option<&Members>,
     ) -> Result<bool, ChangeDenial> {
         let has_pending = |lane: &Lane| {
             let last_change = lane.last_member_change.min(lane.raft.last_index());
@@ -113,7 +116,7 @@ impl Replica {
         // Accept a no-op or invalid change here. Its caller gets the result when it is applied.
         let applied = self.roster.clone().apply(change, self.charter.config.lanes, |_| false);
         let Ok(Some(seen)) = applied else { return Ok(true) };
-        if expected.as_ref().is_some_and(|expected| *expected != seen.old) {
+        if expected.is_some_and(|expected| *expected != seen.old) {
             return Err(ChangeDenial::MembersDiffer(seen.old));
         }
         let checked = catch_panic(|| self.machine.check_members(&seen))
@@ -126,8 +129,8 @@ impl Replica {
     /// Appends a forwarded proposal, or rejects it so that its sender retries.
     pub(super) fn on_forwarded(&mut self, context: &mut Context, at: usize, proposal: Forwarded) {
         let payload = proposal.payload();
-        let validated =
-            Payload::decode_request(payload).map(|request| self.validate_change(&request));
+        let validated = Payload::decode_request(payload)
+            .map(|(change, expected)| self.validate_change(&change, expected.as_ref()));
         let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_disk_space(context))) {
             Ok(is_due) => is_due && self.can_accept_entry(context, &self.lanes[at], payload.len()),
             Err(denial) => {

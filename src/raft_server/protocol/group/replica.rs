@@ -243,11 +243,8 @@ impl Replica {
     }
 
     pub(super) fn send(&self, context: &mut Context, to: NodeId, body: GroupMsg<'_>) {
-        context.outbox.send(
-            to,
-            self.id,
-            &HostMsg::Group { identity: self.charter.unique_id, body },
-        );
+        let message = HostMsg::Group { identity: self.charter.unique_id, body };
+        context.outbox.send(to, self.id, &message);
     }
 
     pub(super) fn after_lane_write(

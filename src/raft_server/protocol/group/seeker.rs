@@ -55,12 +55,10 @@ pub(super) struct InitialState {
 
 impl Discovery {
     pub(super) fn new(bootstrap: Bootstrap, hint: Option<Address>) -> Self {
-        let (possible_members, uninitialized_founders) =
-            (hint.into_iter().collect(), BTreeSet::new());
         Self {
             bootstrap,
-            possible_members,
-            uninitialized_founders,
+            possible_members: hint.into_iter().collect(),
+            uninitialized_founders: BTreeSet::new(),
             may_create_at: Time(0),
             next_query_at: Time(0),
             group_info: None,
@@ -249,17 +247,9 @@ impl InitialState {
         group_info: Option<GroupInfo>,
     ) -> Self {
         let (roster, cut) = (founding.first_roster(), Cut::first(founding.log_ids(group)));
-        Self {
-            header: SnapshotHeader {
-                founding,
-                roster,
-                commands: 0,
-                cut,
-                body_kind: SnapshotBodyKind::PLAIN,
-            },
-            possible_loss,
-            group_info,
-        }
+        let body_kind = SnapshotBodyKind::PLAIN;
+        let header = SnapshotHeader { founding, roster, commands: 0, cut, body_kind };
+        Self { header, possible_loss, group_info }
     }
 
     pub(super) fn empty_logs(&self) -> Vec<StoredLog> {

@@ -122,29 +122,28 @@ impl Replica {
         &mut self,
         context: &mut Context,
         from: NodeId,
-        transfer: u64,
+        transfer_id: u64,
         sequence: u64,
     ) {
-        self.record_fetch_progress(context, from, transfer, sequence);
+        self.record_fetch_progress(context, from, transfer_id, sequence);
         let sendings = &mut self.snapshots.outgoing;
-        if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer_id != transfer) {
+        if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer_id != transfer_id) {
             let (chunk_pipe, theirs) = Pipe::pair();
             let lane_positions = self.snapshots.stored_snapshot.header.cut.clone();
-            let (chunks_sent, last_chunk, expires_at) =
-                (0, Vec::new(), context.after_election_timeouts(IDLE_ELECTION_TIMEOUTS_MAX));
             let outgoing = OutgoingSnapshot {
-                transfer_id: transfer,
+                transfer_id,
                 lane_positions,
                 chunk_pipe,
                 job_pipe: Some(theirs),
-                chunks_sent,
-                last_chunk,
+                chunks_sent: 0,
+                last_chunk: Vec::new(),
                 is_next_requested: false,
-                expires_at,
+                expires_at: context.after_election_timeouts(IDLE_ELECTION_TIMEOUTS_MAX),
             };
             sendings.insert(from, outgoing);
         }
-        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer_id == transfer) else {
+        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer_id == transfer_id)
+        else {
             return;
         };
         // Only a leader reports the chunk as still being read: if an ex-leader's disk hangs, the follower must try the
@@ -153,9 +152,9 @@ impl Replica {
             && !sending.chunk_pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_requested |= sequence == sending.chunks_sent;
-        let chunk_key = DedupKey::Chunk { transfer_id: transfer, sequence };
+        let chunk_key = DedupKey::Chunk { transfer_id, sequence };
         if is_reading || context.outbox.is_in_flight(from, chunk_key) {
-            self.send(context, from, GroupMsg::ChunkPending { transfer_id: transfer });
+            self.send(context, from, GroupMsg::ChunkPending { transfer_id });
         } else if sending.chunks_sent.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
         }
@@ -181,11 +180,8 @@ impl Replica {
             let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
             let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                self.send(
-                    context,
-                    node,
-                    GroupMsg::FetchProgress { transfer_id, chunks: next_chunk },
-                );
+                let progress = GroupMsg::FetchProgress { transfer_id, chunks: next_chunk };
+                self.send(context, node, progress);
             }
         }
     }
@@ -223,11 +219,8 @@ impl Replica {
                 .values_mut()
                 .find_map(|it| Some((it.job_pipe.take()?, &mut it.lane_positions)))
         {
-            *cut = if is_on_disk {
-                self.merge.cut()
-            } else {
-                self.snapshots.stored_snapshot.header.cut.clone()
-            };
+            let stored = &self.snapshots.stored_snapshot.header;
+            *cut = if is_on_disk { self.merge.cut() } else { stored.cut.clone() };
             let taken = is_on_disk.then(|| {
                 (Box::new(self.snapshot_header()), self.machine.snapshot(context.new_snapshot_id()))
             });

@@ -69,8 +69,7 @@ fn detects_a_missing_truncated_or_blank_segment() {
 
 #[test]
 fn detects_a_missing_newest_segment_after_a_crash() {
-    in_directory(async |path| {
-        let storage = open_storage(path).await;
+    with_new_storage(async |storage, path| {
         write(&storage, GROUP, [RESET_RECORD]).await;
         write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
         drop(storage);

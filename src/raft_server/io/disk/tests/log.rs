@@ -32,8 +32,7 @@ fn one_write_of_maximal_entries_can_span_segments() {
 fn records_too_large_for_a_segment_are_an_error() {
     let many = (0..600).map(|log| (GroupId(log), RESET_RECORD)).collect();
     for records in [vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 60_000))], many] {
-        in_directory(async |path| {
-            let storage = open_storage(path).await;
+        with_new_storage(async |storage, _| {
             let error = storage.write(records).await.unwrap_err();
             assert!(error.to_string().contains("too large, or there are too many"), "{error}");
             storage.close().await.unwrap_err();
@@ -81,8 +80,7 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
 
 #[test]
 fn a_dropped_write_is_finished_before_the_storage_closes() {
-    in_directory(async |path| {
-        let storage = open_storage(path).await;
+    with_new_storage(async |storage, path| {
         let records = vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
         close_storage(storage).await;
@@ -141,8 +139,7 @@ async fn grow_log(storage: &DiskStorage, path: &Path) {
 
 #[test]
 fn an_idle_log_deletes_its_surplus_spares() {
-    in_directory(async |path| {
-        let storage = open_storage(path).await;
+    with_new_storage(async |storage, path| {
         grow_log(&storage, path).await;
         close_storage(storage).await;
         // Reopen the storage, so that the empty batch that an idle log writes is not pending at the time of the trim.
@@ -156,8 +153,7 @@ fn an_idle_log_deletes_its_surplus_spares() {
 
 #[test]
 fn a_busy_log_deletes_spares_that_it_does_not_need() {
-    in_directory(async |path| {
-        let storage = open_storage(path).await;
+    with_new_storage(async |storage, path| {
         grow_log(&storage, path).await;
         for index in 101..500 {
             write(&storage, GROUP, [entry(1, index, 15_000), Record::Trim(Index(index))]).await;

@@ -53,6 +53,11 @@ fn in_directory(test: impl AsyncFnOnce(&Path)) {
     run(test(temp_dir().path()));
 }
 
+/// Runs a test with a newly opened storage and the path of its temporary directory.
+fn with_new_storage(test: impl AsyncFnOnce(DiskStorage, &Path)) {
+    in_directory(async move |path| test(open_storage(path).await, path).await);
+}
+
 async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
     DiskStorage::open_with(path, NODE, SMALL_OPTIONS).await
 }

@@ -15,8 +15,7 @@ fn large_chunks() -> Vec<Vec<u8>> {
 #[test]
 fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
     let second = vec![b"second".to_vec()];
-    in_directory(async |directory| {
-        let storage = open_storage(directory).await;
+    with_new_storage(async |storage, directory| {
         assert_eq!(load_snapshot(&storage, GROUP).await, None);
         storage.remove_snapshot(GROUP).await.unwrap();
         save_snapshot(&storage, GROUP, &large_chunks()).await;
@@ -36,8 +35,7 @@ fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
 #[test]
 fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
     let old = vec![b"old".to_vec()];
-    in_directory(async |directory| {
-        let storage = open_storage(directory).await;
+    with_new_storage(async |storage, directory| {
         write(&storage, GROUP, [RESET_RECORD]).await;
         save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
@@ -63,8 +61,7 @@ fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
 
 #[test]
 fn a_writer_that_outlives_its_storage_cannot_commit() {
-    in_directory(async |path| {
-        let storage = open_storage(path).await;
+    with_new_storage(async |storage, path| {
         let writer = storage.create_snapshot(GROUP).await.unwrap();
         close_storage(storage).await;
         let storage = open_storage(path).await;
@@ -77,8 +74,7 @@ fn a_writer_that_outlives_its_storage_cannot_commit() {
 #[test]
 fn no_damaged_byte_is_returned() {
     let chunks = [b"one".to_vec(), b"eight by".to_vec()];
-    in_directory(async |directory| {
-        let storage = open_storage(directory).await;
+    with_new_storage(async |storage, directory| {
         let path = directory.join(SNAPSHOT_FILE);
         save_snapshot(&storage, GroupId(8), &chunks).await;
         save_snapshot(&storage, GROUP, &chunks).await;
@@ -102,8 +98,7 @@ fn no_damaged_byte_is_returned() {
 
 #[test]
 fn a_damaged_length_does_not_buffer_the_whole_file() {
-    in_directory(async |directory| {
-        let storage = open_storage(directory).await;
+    with_new_storage(async |storage, directory| {
         let path = directory.join(SNAPSHOT_FILE);
         save_snapshot(&storage, GROUP, &large_chunks()).await;
         let mut bytes = fs::read(&path).unwrap();
@@ -122,8 +117,7 @@ fn spilled_entries_are_readable_from_an_unlinked_file() {
     let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
     let records = (5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes));
     let entries = replay_records(records).unwrap().entries;
-    in_directory(async |directory| {
-        let storage = open_storage(directory).await;
+    with_new_storage(async |storage, directory| {
         let spill = storage.spill(entries.clone()).await.unwrap().unwrap();
         for (at, count) in [3, 2, 1, 3, 2, 1, 1].into_iter().enumerate() {
             let found = spill.read(entries[at].index).await.unwrap();

@@ -39,11 +39,8 @@ pub(crate) struct ChangeWaiter {
 
 impl MembershipState {
     pub(crate) fn new(context: &Context) -> Self {
-        Self {
-            next_query_at: context.after_election_timeouts(1),
-            notify_ex_member_at: context.now,
-            ..Self::default()
-        }
+        let next_query_at = context.after_election_timeouts(1);
+        Self { next_query_at, notify_ex_member_at: context.now, ..Self::default() }
     }
 
     pub(crate) fn request_recheck(&mut self) {

@@ -80,11 +80,8 @@ impl SnapshotState {
     pub(crate) fn is_due(&self, context: &Context) -> bool {
         let threshold = log_bytes_per_group(context).max(self.stored_snapshot.bytes);
         // Lower the threshold on a full disk, because only a snapshot can free log space.
-        let least = if context.journal.is_disk_full() {
-            threshold.min(SNAPSHOT_GAP_BYTES_MIN)
-        } else {
-            threshold
-        };
+        let is_disk_full = context.journal.is_disk_full();
+        let least = if is_disk_full { threshold.min(SNAPSHOT_GAP_BYTES_MIN) } else { threshold };
         self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_sync_at
     }
 
