@@ -59,16 +59,10 @@ impl fmt::Display for Contradiction {
 
 impl fmt::Display for CheckReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            name: check,
-            checked,
-            undecided_answers: unchecked,
-            contradictions,
-            unfinished_keys,
-        } = self;
-        write!(f, "{check:<8} {checked:>9} answers")?;
-        if *unchecked > 0 {
-            write!(f, ", {unchecked} not decided")?;
+        let Self { name, checked, undecided_answers, contradictions, unfinished_keys } = self;
+        write!(f, "{name:<8} {checked:>9} answers")?;
+        if *undecided_answers > 0 {
+            write!(f, ", {undecided_answers} not decided")?;
         }
         match contradictions.len() {
             0 if unfinished_keys.is_empty() => write!(f, ", nothing contradicts")?,

@@ -177,10 +177,8 @@ impl History {
                 history = Some(Self { clock, records: Vec::new() });
             }
         }
-        history.ok_or_else(|| HistoryError::MalformedLine {
-            line: 1,
-            cause: BAD_HEADER_ERROR.to_owned(),
-        })
+        let cause = BAD_HEADER_ERROR.to_owned();
+        history.ok_or(HistoryError::MalformedLine { line: 1, cause })
     }
 
     /// Merges a concurrent history into this one, and renumbers its clients to keep them distinct.
@@ -258,12 +256,8 @@ fn parse_record(text: &[u8]) -> Result<Record, String> {
     if line.to < line.from {
         return Err(format!("`to` {} lies before `from` {}", line.to, line.from));
     }
-    let begun = Begun {
-        client: line.client,
-        key: decode_bytes("key", line.key)?,
-        operation,
-        invoked: Time(line.from),
-    };
+    let key = decode_bytes("key", line.key)?;
+    let begun = Begun { client: line.client, key, operation, invoked: Time(line.from) };
     Ok(begun.ended(SessionId(line.session), Sequence(line.sequence), Time(line.to), outcome))
 }
 
@@ -444,10 +438,8 @@ mod tests {
     fn malformed_lines_are_rejected_with_line_number_and_cause() {
         assert_rejected("", &format!("line 1: {BAD_HEADER_ERROR}"));
         assert_rejected("{\"a\":1}\n", &format!("line 1: {BAD_HEADER_ERROR}"));
-        assert_rejected(
-            "{\"sunstar_history\":1,\"clock\":\"x\"}\n",
-            "line 1: a history of version 1; this program reads version 2",
-        );
+        let old = "{\"sunstar_history\":1,\"clock\":\"x\"}\n";
+        assert_rejected(old, "line 1: a history of version 1; this program reads version 2");
         let lines = [
             ("{\"client\":0}", "missing field `op`"),
             ("{\"client\":0,\"extra\":0}", "unknown field `extra`, expected one of"),

@@ -113,10 +113,8 @@ fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckRep
         .cold_sort_by_key(|&(session, sequence, invoked_at, _)| (session, sequence, invoked_at));
     for pair in identities.windows(2) {
         if (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1) {
-            finding.add_contradiction(
-                "two writes under one sequence of a session:",
-                [pair[0].3, pair[1].3],
-            );
+            let writes = [pair[0].3, pair[1].3];
+            finding.add_contradiction("two writes under one sequence of a session:", writes);
         }
     }
 }

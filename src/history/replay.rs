@@ -89,16 +89,10 @@ fn sorted_by_rank<'a>(records: &[&'a Record]) -> Vec<AnsweredCommand<'a>> {
 /// Returns, for each command, the earliest completion time of it and all commands after it in the log. A write that
 /// started after that time cannot precede the command.
 fn earliest_end_times(answered: &[AnsweredCommand<'_>]) -> Vec<Time> {
-    let mut earliest = Time(u64::MAX);
-    let mut ends: Vec<Time> = answered
-        .iter()
-        .rev()
-        .map(|answered| {
-            earliest = earliest.min(answered.record.completed);
-            earliest
-        })
-        .collect();
-    ends.reverse();
+    let mut ends: Vec<Time> = answered.iter().map(|it| it.record.completed).collect();
+    for at in (1..ends.len()).rev() {
+        ends[at - 1] = ends[at - 1].min(ends[at]);
+    }
     ends
 }
 

@@ -192,11 +192,8 @@ impl<'a> Search<'a> {
             picks.sort_by_cached_key(leads_there);
         }
         if picks.is_empty() {
-            self.dead_end.update(
-                self.answered_commands.len() - self.unlinearized.count,
-                self.current_value,
-                &self.stack,
-            );
+            let linearized = self.answered_commands.len() - self.unlinearized.count;
+            self.dead_end.update(linearized, self.current_value, &self.stack);
         } else if (picks.len() > 1 || !self.unknown_writes.is_empty()) && self.check_visited() {
             picks.clear();
         }
@@ -239,11 +236,9 @@ impl<'a> Search<'a> {
     /// Returns the key's value before the writes of unknown outcome on top of the stack, if there are any.
     #[expect(clippy::option_option, reason = "an absent key is a state too")]
     fn value_before_unknown_writes(&self) -> Option<Option<&[u8]>> {
-        let unknown = self
-            .stack
-            .iter()
-            .rev()
-            .take_while(|it| matches!(it.chosen_command, CandidateCommand::UnknownWrite(_)));
+        let newest = self.stack.iter().rev();
+        let unknown =
+            newest.take_while(|it| matches!(it.chosen_command, CandidateCommand::UnknownWrite(_)));
         unknown.last().map(|first| self.values.get(first.previous_value))
     }
 

@@ -179,11 +179,8 @@ mod tests {
             expected: expected.map(Into::into),
             value: value.into(),
         };
-        let statuses: Vec<Status> =
-            execute_all(&[set(Some(""), "a"), set(None, ""), set(None, "b"), set(Some(""), "c")])
-                .into_iter()
-                .map(|(status, ..)| status)
-                .collect();
+        let writes = [set(Some(""), "a"), set(None, ""), set(None, "b"), set(Some(""), "c")];
+        let statuses: Vec<Status> = execute_all(&writes).into_iter().map(|it| it.0).collect();
         let (done, failed) = (Status::Done, Status::CompareFailed);
         assert_eq!(statuses, [failed, done, failed, done]);
     }

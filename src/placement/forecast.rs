@@ -265,10 +265,9 @@ pub(crate) mod tests {
     fn single_key_load_on_a_saturated_core_favours_spreading() {
         assert!(should_spread(2, |_| {}) && should_spread(8, |_| {}) && should_spread(64, |_| {}));
         assert!(should_spread(8, |it| it.cores[1].multi_slot = 200), "a few cross slots");
-        assert!(
-            should_spread(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
-            "throttled"
-        );
+        let spreads =
+            should_spread(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000));
+        assert!(spreads, "throttled");
     }
 
     #[test]
@@ -296,10 +295,8 @@ pub(crate) mod tests {
             assert!(!should_spread(smp, |it| it.cores[1].repeats = 300), "a hot slot");
             assert!(!should_spread(smp, |it| it.cores[1].samples = 0), "one long command");
             assert!(!should_spread(smp, |it| it.cores[1].new_keys = 9_900), "an import");
-            assert!(
-                !should_spread(smp, |it| it.cores[1].new_bytes = 50 << 20),
-                "of large collections"
-            );
+            let spreads = should_spread(smp, |it| it.cores[1].new_bytes = 50 << 20);
+            assert!(!spreads, "of large collections");
         }
     }
 }

@@ -147,12 +147,8 @@ mod tests {
             let mut random = fastrand::Rng::with_seed(seed);
             let master = new_master();
             let owner = master.latest().group_of(SLOT);
-            let mut world = MigrationModel {
-                master,
-                epochs: vec![1; TEST_GROUP_COUNT as usize],
-                owner,
-                owned_since_epoch: 1,
-            };
+            let epochs = vec![1; TEST_GROUP_COUNT as usize];
+            let mut world = MigrationModel { master, epochs, owner, owned_since_epoch: 1 };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };

@@ -63,6 +63,7 @@ impl Change {
         reason: Reason,
         at: WallTime,
     ) -> Self {
+        let [old_groups, new_groups] = [before, after].map(ShardMap::groups_and_lanes);
         Self {
             epoch: after.epoch,
             at,
@@ -71,11 +72,7 @@ impl Change {
             layout: before.layout,
             moved_ranges: moved_slot_ranges(before, after),
             node_diff: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
-            group_diff: ListDiff::from_lists(
-                &before.groups_and_lanes(),
-                &after.groups_and_lanes(),
-                |group| group.id,
-            ),
+            group_diff: ListDiff::from_lists(&old_groups, &new_groups, |group| group.id),
             old_meta_group: (before.meta != after.meta).then(|| before.meta.clone()),
             drain_diff: before.draining.symmetric_difference(&after.draining).copied().collect(),
             toggled_leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
@@ -179,10 +176,8 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
         let is_new = |key: &K| find(before, *key).is_none();
         let is_changed =
             |item: &&T| find(after, id(item)).is_none_or(|place| after[place] != **item);
-        Self {
-            new: after.iter().map(&id).filter(is_new).collect(),
-            old_items: before.iter().filter(is_changed).cloned().collect(),
-        }
+        let new = after.iter().map(&id).filter(is_new).collect();
+        Self { new, old_items: before.iter().filter(is_changed).cloned().collect() }
     }
 
     fn is_empty(&self) -> bool {

@@ -144,10 +144,8 @@ pub(crate) mod tests {
         }
         assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(12));
         let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
-        assert_eq!(
-            layouts,
-            [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED_LAYOUT]
-        );
+        let wanted = [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED_LAYOUT];
+        assert_eq!(layouts, wanted);
     }
 
     #[test]

@@ -110,10 +110,8 @@ impl SlotReconciliation {
         };
         let maybe_stale = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
         let emptied_slots = runs_where(|claim| claim.is_none());
-        Self {
-            owners: runs_where(|_| true),
-            losses: LostSlots { maybe_stale, emptied_slots, partly_applied: Vec::new() },
-        }
+        let losses = LostSlots { maybe_stale, emptied_slots, partly_applied: Vec::new() };
+        Self { owners: runs_where(|_| true), losses }
     }
 
     /// Returns the group that keeps `slot`.

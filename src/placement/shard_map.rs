@@ -116,17 +116,7 @@ impl ShardMap {
     /// As for [`ShardMap::initial`]; also if something names a node or a group that is not listed, or
     /// the ranges do not give each slot to exactly one listed group.
     pub fn from_parts(parts: MapParts) -> Result<Self, PlacementError> {
-        let MapParts {
-            epoch,
-            nodes,
-            mut meta,
-            groups,
-            draining,
-            leaving,
-            layout,
-            slot_ranges,
-            handovers,
-        } = parts;
+        let MapParts { epoch, nodes, mut meta, groups, draining, leaving, layout, .. } = parts;
         if !(1..=EPOCH_MAX).contains(&epoch) {
             return Err(PlacementError::InvalidEpoch(epoch));
         }
@@ -136,9 +126,9 @@ impl ShardMap {
             return Err(PlacementError::InvalidMetaId(meta.id));
         }
         check_members(&mut meta, &node_ids(&nodes))?;
-        let slots = owners_from_ranges(&slot_ranges, &groups)?;
+        let slots = owners_from_ranges(&parts.slot_ranges, &groups)?;
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
-        let handovers = HandoverHistory::try_new(epoch, handovers)?;
+        let handovers = HandoverHistory::try_new(epoch, parts.handovers)?;
         let map =
             Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers };
         map.check_draining_and_leaving()?;
@@ -403,10 +393,8 @@ fn owners_from_ranges(
             }
         }
     }
-    (0..SLOT_COUNT)
-        .zip(owners)
-        .map(|(slot, owner)| owner.ok_or(PlacementError::BadOwner(slot)))
-        .collect()
+    let by_slot = (0..SLOT_COUNT).zip(owners);
+    by_slot.map(|(slot, owner)| owner.ok_or(PlacementError::BadOwner(slot))).collect()
 }
 
 #[cfg(test)]

@@ -180,10 +180,8 @@ impl<'a> Labeler<'a> {
         }
         let (client, start, end) = (&record.client, record.start, record.end);
         let (outcome, parts) = (record.outcome.name(), parts.join(", "));
-        TxnRef {
-            index,
-            description: format!("client {client} [{start}..{end}] {outcome}: {parts}"),
-        }
+        let description = format!("client {client} [{start}..{end}] {outcome}: {parts}");
+        TxnRef { index, description }
     }
 
     fn describe_step(&self, step: &TxnStep) -> String {

@@ -31,11 +31,9 @@ pub(crate) struct CandidateFinder {
 impl CandidateFinder {
     pub(crate) fn new(schedule: &SerialOrder<'_>) -> Self {
         let history = schedule.accesses.history;
-        Self {
-            last_search_by_txn: vec![0; history.records.len()],
-            last_search_by_key: vec![[0; 2]; history.keys.len()],
-            ..Self::default()
-        }
+        let last_search_by_txn = vec![0; history.records.len()];
+        let last_search_by_key = vec![[0; 2]; history.keys.len()];
+        Self { last_search_by_txn, last_search_by_key, ..Self::default() }
     }
 
     /// Returns the transactions to try next in the serial order, most promising first. The result is deterministic.

@@ -46,13 +46,10 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
             let (set, entries) =
                 (set_of[counters[0].key], counters.iter().map(|it| to_counter_access(it)));
             let found: Option<i128> = entries.clone().map(|it| it.observed_value).sum();
-            let found = found.filter(|_| counters.len() == sizes[set]);
+            let observed_value = found.filter(|_| counters.len() == sizes[set]);
             let delta = entries.map(|it| it.delta).sum();
-            updates_by_set.entry(set).or_default().push(CounterAccess {
-                transaction,
-                observed_value: found,
-                delta,
-            });
+            let total = CounterAccess { transaction, observed_value, delta };
+            updates_by_set.entry(set).or_default().push(total);
         }
     }
     for (set, entries) in updates_by_set {
@@ -71,11 +68,8 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
 
 fn to_counter_access(access: &Access) -> CounterAccess {
     let delta = if let Some(KeyEffect::Add { delta }) = access.effect { delta } else { 0 };
-    CounterAccess {
-        transaction: access.transaction,
-        observed_value: access.observed.map(i128::from),
-        delta: delta.into(),
-    }
+    let observed_value = access.observed.map(i128::from);
+    CounterAccess { transaction: access.transaction, observed_value, delta: delta.into() }
 }
 
 /// Groups the counters that are connected by transfers (increments that sum to 0). Maps each to its group's first key.
@@ -119,11 +113,8 @@ fn out_of_bounds_reads(
         // incrementing it.
         let low = certain.positive + possible.negative - entry.delta.min(0);
         let high = certain.negative + possible.positive - entry.delta.max(0);
-        (found < low || high < found).then_some((
-            entry.transaction,
-            found,
-            CounterBounds { low, high },
-        ))
+        let bounds = CounterBounds { low, high };
+        (found < low || high < found).then_some((entry.transaction, found, bounds))
     });
     impossible.collect()
 }
@@ -156,10 +147,8 @@ impl PrefixSums {
             entries.iter().filter(|it| it.delta != 0).map(|it| (time(it), it.delta)).collect();
         timed.sort_unstable();
         let sums = timed.into_iter().scan(IncrementSums::default(), |sum, (time, delta)| {
-            *sum = IncrementSums {
-                positive: sum.positive + delta.max(0),
-                negative: sum.negative + delta.min(0),
-            };
+            sum.positive += delta.max(0);
+            sum.negative += delta.min(0);
             Some((time, *sum))
         });
         Self(sums.collect())

@@ -16,11 +16,8 @@ pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
         return cycles;
     }
     let mut is_explained = vec![false; graph.node_count];
-    let mut walk = CycleSearch {
-        graph,
-        visit_states: vec![VisitState::OutsideComponent; graph.node_count],
-        edges_followed: 0,
-    };
+    let visit_states = vec![VisitState::OutsideComponent; graph.node_count];
+    let mut walk = CycleSearch { graph, visit_states, edges_followed: 0 };
     for last in [WriteWrite, WriteRead, ReadWrite, RealTime] {
         let mut components = strong_components(graph, last);
         components.retain(|nodes| !nodes.iter().any(|&node| is_explained[node]));

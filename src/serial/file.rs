@@ -74,12 +74,10 @@ impl Transaction {
             });
         deny_unknown_fields(&fields, FIELDS)?;
         let outcome = outcome?;
-        let outcome = [Outcome::Ok, Outcome::Failed, Outcome::Unknown]
-            .into_iter()
-            .find(|it| outcome == it.name())
-            .ok_or_else(|| {
-                invalid_field("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#)
-            })?;
+        let known = [Outcome::Ok, Outcome::Failed, Outcome::Unknown];
+        let outcome = known.into_iter().find(|it| outcome == it.name()).ok_or_else(|| {
+            invalid_field("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#)
+        })?;
         let start = parse_time("`start`", &start?)?;
         let end = match end {
             Err(_) | Ok(Json::Null) if outcome != Outcome::Ok => start,

@@ -138,13 +138,8 @@ impl History {
                 self.steps.push(step);
             }
         }
-        self.records.push(TxnRecord {
-            client,
-            start,
-            end,
-            outcome,
-            steps: first..self.steps.len(),
-        });
+        let steps = first..self.steps.len();
+        self.records.push(TxnRecord { client, start, end, outcome, steps });
         Ok(())
     }
 
@@ -215,11 +210,8 @@ impl History {
 
     fn intern_key(&mut self, name: Value) -> usize {
         *self.key_ids.entry(name.canonical()).or_insert_with_key(|name| {
-            self.keys.push(KeyInfo {
-                name: name.clone(),
-                kind: KeyType::Unknown,
-                nil_id: self.values.len(),
-            });
+            let nil_id = self.values.len();
+            self.keys.push(KeyInfo { name: name.clone(), kind: KeyType::Unknown, nil_id });
             self.values.push(InternedValue { value: None, is_appended: false });
             self.keys.len() - 1
         })

@@ -120,10 +120,8 @@ fn check_elements(
     findings: &mut Findings<'_>,
 ) -> bool {
     let &ListRead { reader, key, elements } = read;
-    if elements
-        .iter()
-        .any(|&item| accesses.report_invalid_read(reader, key, item as usize, findings))
-    {
+    let mut items = elements.iter().map(|&item| item as usize);
+    if items.any(|item| accesses.report_invalid_read(reader, key, item, findings)) {
         return false;
     }
     let mut sorted = elements.to_vec();
@@ -147,10 +145,8 @@ fn check_elements(
     };
     findings.add(kind, |names| {
         let (reader, key) = (names.transaction(reader), names.key(key));
-        format!(
-            "{reader} read {key}, and the appends of {} {flaw}.",
-            names.transaction(torn.writer)
-        )
+        let writer = names.transaction(torn.writer);
+        format!("{reader} read {key}, and the appends of {writer} {flaw}.")
     });
     false
 }
@@ -205,11 +201,8 @@ fn report_divergence(read: &ListRead<'_>, longer: &ListRead<'_>, findings: &mut 
     findings.add(Kind::DivergentList, |names| {
         let same = read.elements.iter().zip(longer.elements).take_while(|(a, b)| a == b).count();
         let [one, other] = [read, longer].map(|it| {
-            format!(
-                "{} read {}",
-                names.transaction(it.reader),
-                names.format_value(it.elements[same] as usize)
-            )
+            let reader = names.transaction(it.reader);
+            format!("{reader} read {}", names.format_value(it.elements[same] as usize))
         });
         format!("At index {same} of {}, {one} and {other}.", names.key(read.key))
     });

@@ -35,12 +35,8 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
 /// Adds to `graph` the dependencies that follow from reads and writes of all register keys.
 pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     let keys = accesses.history.keys.iter().enumerate();
-    let mut versions = RegisterVersions {
-        accesses,
-        graph,
-        all: Vec::new(),
-        version_by_access: vec![0; accesses.all.len()],
-    };
+    let version_by_access = vec![0; accesses.all.len()];
+    let mut versions = RegisterVersions { accesses, graph, all: Vec::new(), version_by_access };
     for (key, _) in keys.filter(|(_, key)| key.kind == KeyType::Register) {
         let initial = versions.add_writers(key);
         versions.add_readers(key, initial);
@@ -55,6 +51,7 @@ pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     }
 }
 
+#[derive(Default)]
 struct RegisterVersion {
     key: usize,
     /// The transaction that wrote this version; `None` for the key's initial absence.
@@ -84,15 +81,7 @@ impl RegisterVersions<'_> {
     /// Adds the initial version of `key`, and one for each committed write. Returns the index of the initial version.
     fn add_writers(&mut self, key: usize) -> usize {
         let (accesses, initial) = (self.accesses, self.all.len());
-        let blank = || RegisterVersion {
-            key,
-            writer: None,
-            after_readers_node: None,
-            next_writer: None,
-            writer_start: 0,
-            earliest_end: (0, 0),
-            latest_start: (0, 0),
-        };
+        let blank = || RegisterVersion { key, ..RegisterVersion::default() };
         self.all.push(blank());
         for &index in &accesses.by_key[key] {
             let Access { transaction, effect, .. } = accesses.all[index];
@@ -173,11 +162,8 @@ impl RegisterVersions<'_> {
                 soonest.get(next).filter(|_| self.all[earlier].after_readers_node.is_some())
             {
                 let later_txn = self.all[later].writer.expect("a written version");
-                self.add_edge(
-                    earlier,
-                    later,
-                    Some(OrderEvidence::RealTime { earlier_txn: ended, later_txn }),
-                );
+                let evidence = OrderEvidence::RealTime { earlier_txn: ended, later_txn };
+                self.add_edge(earlier, later, Some(evidence));
             }
         }
     }
@@ -192,10 +178,8 @@ impl RegisterVersions<'_> {
             } = self.all[later];
             let ended_before =
                 |time| by_end.partition_point(|&it| self.all[it].earliest_end.0 < time);
-            for &earlier in by_end[ended_before(writer_start)..ended_before(time)]
-                .iter()
-                .take(COMPARED_WRITES_MAX)
-            {
+            let ended_between = &by_end[ended_before(writer_start)..ended_before(time)];
+            for &earlier in ended_between.iter().take(COMPARED_WRITES_MAX) {
                 // Skip writes that began after `later` was seen: those show up as a stale read, which has a simpler cycle.
                 if self.all[earlier].writer_start <= earliest_end.0 {
                     let ended = self.all[earlier].earliest_end.1;

@@ -53,6 +53,7 @@ impl<'a> SerialOrder<'a> {
             _ => index_to_state(key.nil_id),
         });
         let members = 2 * (accesses.all.len() + keys.len());
+        let in_edges = (0..graph.node_count).map(|node| to_u32(graph.predecessors(node).len()));
         let mut schedule = Self {
             accesses,
             graph,
@@ -61,9 +62,7 @@ impl<'a> SerialOrder<'a> {
             key_states: initial.collect(),
             fingerprint: 0,
             work_steps: 0,
-            unplaced_in_edges: (0..graph.node_count)
-                .map(|node| to_u32(graph.predecessors(node).len()))
-                .collect(),
+            unplaced_in_edges: in_edges.collect(),
             pending_readers: vec![0; accesses.history.values.len()],
             undo_log: Vec::new(),
             unplaced_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
@@ -276,11 +275,8 @@ fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
 }
 
 fn access_roles(access: &Access) -> impl Iterator<Item = AccessRole> + use<> {
-    access
-        .observed
-        .map(|_| AccessRole::Reader)
-        .into_iter()
-        .chain(access.effect.map(|_| AccessRole::Writer))
+    let reader = access.observed.map(|_| AccessRole::Reader);
+    reader.into_iter().chain(access.effect.map(|_| AccessRole::Writer))
 }
 
 const fn list_entry_index(index: usize, role: AccessRole) -> usize {

@@ -105,11 +105,9 @@ impl<'a> SearchPass<'a> {
             let is_dead = self.dead_ends.contains(&self.schedule.fingerprint);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
                 let next_candidate = Some(choice + 1).filter(|&next| next < list.len());
-                self.decisions.push(ChoicePoint {
-                    placed_node_count: self.schedule.placed_nodes.len(),
-                    first_unplaced: due,
-                    next_candidate,
-                });
+                let placed_node_count = self.schedule.placed_nodes.len();
+                let point = ChoicePoint { placed_node_count, first_unplaced: due, next_candidate };
+                self.decisions.push(point);
                 self.schedule.place_transaction(chosen);
                 choice = 0;
             } else if let Some(resumed) = self.backtrack() {
@@ -130,10 +128,8 @@ impl<'a> SearchPass<'a> {
             self.dead_ends.insert(self.schedule.fingerprint);
             let ChoicePoint { placed_node_count, first_unplaced, next_candidate } =
                 self.decisions.pop()?;
-            let chosen = self
-                .schedule
-                .accesses
-                .of_transaction(self.schedule.placed_nodes[placed_node_count]);
+            let placed = self.schedule.placed_nodes[placed_node_count];
+            let chosen = self.schedule.accesses.of_transaction(placed);
             self.schedule.truncate(placed_node_count);
             let is_suspect = chosen.iter().any(|it| self.key_blocked_at[it.key] == now);
             if is_suspect {

@@ -150,7 +150,7 @@ pub enum DiskOutput {
 impl DiskOutput {
     /// Converts the completion to a reactor input. Returns `None` if it is fatal to the process.
     pub fn to_input(&self) -> Option<Input<'_>> {
-        let input = match self {
+        Some(match self {
             Self::WriteFailed => return None,
             Self::LogWritten(write) => Input::LogWritten { write_id: *write },
             Self::LogRead { read_id, bytes } => Input::LogReadDone { id: *read_id, bytes },
@@ -160,8 +160,7 @@ impl DiskOutput {
             Self::SnapshotFailed(snapshot) => Input::SnapshotFailed { snapshot: *snapshot },
             Self::SnapshotsRemoved(group) => Input::SnapshotsRemoved { group: *group },
             Self::MapWritten(epoch) => Input::MapWritten { epoch: *epoch },
-        };
-        Some(input)
+        })
     }
 }
 

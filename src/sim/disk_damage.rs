@@ -4,6 +4,8 @@
 //! once it suspects no data loss, and would not after a restart. If it refuses to start, it gets a blank disk and is
 //! readmitted (`replacement`), as an operator would do.
 
+use std::ops::RangeInclusive;
+
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_placement::ShardMap;
 
@@ -19,7 +21,7 @@ use super::world::World;
 
 const REPAIR_CHECK_INTERVAL: Micros = Micros::from_millis(500);
 const CORES_MAX: u16 = 3;
-const DISK_SWAP_TIME: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
+const DISK_SWAP_TIME: RangeInclusive<Micros> = Micros::from_millis(50)..=Micros::from_secs(6);
 /// The odds that a member which has lost its disk starts without the current shard map.
 const STALE_MAP_ONE_IN: u32 = 4;
 
@@ -155,8 +157,8 @@ impl World {
         if let StartError::Disk(OpenError::Crashed | OpenError::NoSpace) = failure {
             // A crash or a full disk during startup loses no data, so retry the start.
             self.env.trace.log(self.env.now, || format!("{id} does not get far: {failure}"));
-            let absence =
-                period(&mut self.disk_repairs.random, (DISK_SWAP_TIME.0, Micros::from_millis(500)));
+            let range = *DISK_SWAP_TIME.start()..=Micros::from_millis(500);
+            let absence = period(&mut self.disk_repairs.random, range);
             return self.restart_in(absence, id);
         }
         let is_corrupted = self.disk_repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);

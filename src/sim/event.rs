@@ -53,7 +53,7 @@ pub(super) enum FaultEnd {
 }
 
 /// The unique ID of one process, from its start to its exit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pid(pub(super) u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -134,10 +134,8 @@ impl Process {
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
         own.turn_count += 1;
-        let spent = own
-            .traffic_meter
-            .as_mut()
-            .map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
+        let meter = own.traffic_meter.as_mut();
+        let spent = meter.map_or(Micros(0), |it| std::mem::take(&mut it.turn_cpu_time));
         own.busy_until = io.env.now + spent + Micros(io.env.random.u64(1..=TURN_MICROS_MAX));
         if effects.log_unreadable.is_some() {
             io.env.schedule_in(RESTART_DELAY, Event::StartNode { node: me });
@@ -226,15 +224,13 @@ fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     let replies = replies.chain(effects.local_replies.into_iter().map(Effect::LocalReplies));
     let changes = Some(effects.invalidations).filter(|it| !it.is_empty()).map(Effect::KeyChanges);
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
+    let closes = effects.connections_to_close.into_iter().map(Effect::Close);
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
         effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
         effects.log_reads.into_iter().map(Effect::Read).collect(),
         effects.core_sends.into_iter().map(Effect::SendToCore).collect(),
-        replies
-            .chain(changes)
-            .chain(effects.connections_to_close.into_iter().map(Effect::Close))
-            .collect(),
+        replies.chain(changes).chain(closes).collect(),
         effects.prepare_segments.into_iter().map(|it| Effect::CreateSegment(it.segment)).collect(),
         effects.urgent_segment.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),

@@ -1,6 +1,7 @@
 //! Injects faults into machines, processes, clocks and disks. Network partitions have their own module.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_reactor::Input;
@@ -17,15 +18,15 @@ use super::node::{Membership, Node};
 use super::process::Process;
 use super::world::World;
 
-const CRASH_DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));
+const CRASH_DOWNTIME: RangeInclusive<Micros> = Micros::from_millis(5)..=Micros::from_secs(4);
 /// The delay before a process restarts once faults have stopped.
 const QUICK_RESTART_DELAY: Micros = Micros::from_millis(50);
-const PAUSE_DURATION: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(6));
-const STALL_DURATION: (Micros, Micros) = (Micros(100), Micros::from_millis(500));
+const PAUSE_DURATION: RangeInclusive<Micros> = Micros::from_millis(5)..=Micros::from_secs(6);
+const STALL_DURATION: RangeInclusive<Micros> = Micros(100)..=Micros::from_millis(500);
 /// The range of the time that a stopping process gets to hand over its leaderships.
-const SHUTDOWN_GRACE: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
-const DISK_FAULT_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(8));
-const CLOCK_JUMP_RANGE: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
+const SHUTDOWN_GRACE: RangeInclusive<Micros> = Micros::from_millis(1)..=Micros::from_secs(2);
+const DISK_FAULT_DURATION: RangeInclusive<Micros> = Micros::from_millis(50)..=Micros::from_secs(8);
+const CLOCK_JUMP_RANGE: RangeInclusive<Micros> = Micros::from_millis(1)..=Micros::from_secs(20);
 
 /// How long machines are suspended: just over the one-hour idle timeout of sessions.
 const SUSPEND_DURATION: Micros = Micros::from_secs(3_700);
@@ -336,7 +337,7 @@ impl World {
 
     fn degrade_network(&mut self) {
         let random = self.fault_mix.rng_for(Fault::BadWeather);
-        let long = period(random, (Micros::from_millis(100), Micros::from_secs(8)));
+        let long = period(random, Micros::from_millis(100)..=Micros::from_secs(8));
         self.env.network.conditions = LinkQuality::degraded(random);
         self.fault_counts.increment(Fault::BadWeather);
         self.env.schedule_in(long, Event::EndFault(FaultEnd::NormalNetwork));

@@ -6,6 +6,8 @@
 //!
 //! Source: Groce et al., "Swarm Testing" (ISSTA 2012).
 
+use std::ops::RangeInclusive;
+
 use sunstar_base::Micros;
 
 use super::cluster_spec::ClusterSpec;
@@ -142,8 +144,9 @@ impl FaultMix {
     }
 }
 
-/// Returns a roughly log-uniform duration between `least` and `most`.
-pub(super) fn period(random: &mut fastrand::Rng, (least, most): (Micros, Micros)) -> Micros {
+/// Returns a roughly log-uniform duration within `range`.
+pub(super) fn period(random: &mut fastrand::Rng, range: RangeInclusive<Micros>) -> Micros {
+    let (least, most) = range.into_inner();
     let doublings = (most.0 / least.0).max(1).ilog2();
     let about = least.0 << random.u32(0..=doublings);
     Micros((about + random.u64(0..=about)).min(most.0))

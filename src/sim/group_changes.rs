@@ -1,5 +1,6 @@
 //! Random operator actions during a run: leader transfers and membership changes.
 
+use fastrand::Rng;
 use sunstar_base::{GroupId, NodeId};
 use sunstar_placement::{META, ShardMap};
 use sunstar_reactor::{GroupOperation, Input};
@@ -40,11 +41,7 @@ impl World {
     }
 }
 
-fn random_member_change(
-    random: &mut fastrand::Rng,
-    nodes: &[NodeId],
-    node: NodeId,
-) -> GroupOperation {
+fn random_member_change(random: &mut Rng, nodes: &[NodeId], node: NodeId) -> GroupOperation {
     match random.u32(0..10) {
         0 => GroupOperation::Add { node, learner: true },
         1 => GroupOperation::Promote { node },

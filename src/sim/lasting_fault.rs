@@ -8,6 +8,7 @@
 //! - once the map stops changing, every slot reaches its owner, unless the fault affects its holder or owner.
 
 use std::collections::BTreeSet;
+use std::ops::{Range, RangeInclusive};
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, SlotSet, Time};
@@ -25,11 +26,13 @@ const SLOT_DOWNTIME_MAX: Micros = Micros::from_secs(5);
 pub(super) const WARM_UP_TIME: Micros = Micros::from_secs(3);
 
 /// The time between two clock or process faults in µs; long enough for the previous fault to end.
-const FAULT_INTERVAL_MICROS: std::ops::Range<u64> = 3_500_000..5_000_000;
+const FAULT_INTERVAL_MICROS: Range<u64> = 3_500_000..5_000_000;
 
-const PROCESS_DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_millis(1_500));
+const PROCESS_DOWNTIME: RangeInclusive<Micros> =
+    Micros::from_millis(5)..=Micros::from_millis(1_500);
 
-const CLOCK_ERROR_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3 * 86_400));
+const CLOCK_ERROR_RANGE: RangeInclusive<Micros> =
+    Micros::from_secs(1)..=Micros::from_secs(3 * 86_400);
 
 /// The number of moves of all even-numbered slots needed to overflow the shard master's history.
 const MOVES_TO_FILL_HISTORY: u32 = 6;
@@ -172,10 +175,8 @@ impl LastingFaultInjector {
             self.last_moved_slots = (0..3).map(&mut around).collect();
         }
         let to = groups[self.random.usize(..groups.len())];
-        world.edit_map(
-            Fault::Move,
-            PlacementOperation::Move { slots: self.last_moved_slots.clone(), to },
-        );
+        let slots = self.last_moved_slots.clone();
+        world.edit_map(Fault::Move, PlacementOperation::Move { slots, to });
     }
 
     /// Gives every second slot to another group.
@@ -375,7 +376,7 @@ impl World {
     fn restart_with_memory(&mut self, node: NodeId, memory_max: Option<u64>) {
         self.kill(node);
         self.node_mut(node).memory_max = memory_max;
-        self.restart_in(PROCESS_DOWNTIME.0, node);
+        self.restart_in(*PROCESS_DOWNTIME.start(), node);
     }
 }
 

@@ -9,6 +9,7 @@
 //! the run waits for all started changes to finish.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
 use sunstar_placement::{DEFAULT_REPLICAS, NodeInfo, ShardMap};
@@ -32,8 +33,8 @@ const MAP_REQUEST_BIT: u64 = 1 << 61;
 const REPORT_REQUEST_ID: u64 = 1 << 60;
 const RETRY_INTERVAL: Micros = Micros::from_millis(300);
 /// The range of the delay before a follow-up change, such as removing a drained node.
-const FOLLOW_UP_DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
-const NODE_START_DELAY: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
+const FOLLOW_UP_DELAY: RangeInclusive<Micros> = Micros::from_millis(100)..=Micros::from_secs(8);
+const NODE_START_DELAY: RangeInclusive<Micros> = Micros::from_millis(1)..=Micros::from_secs(2);
 /// The maximum numbers of nodes and groups that random changes create.
 const NODES_MAX: usize = 6;
 const GROUPS_MAX: usize = 6;
@@ -92,11 +93,10 @@ impl MapAdmin {
         self.tasks.insert(self.last_id, AdminTask { action, not_before, attempts: 0 });
     }
 
-    fn has_pending(&self, wanted: impl Fn(&PlacementOperation) -> bool) -> bool {
-        self.tasks.values().any(|task| match &task.action {
-            AdminAction::SendRequest(_, operation) => wanted(operation),
-            AdminAction::StartNode(_) => false,
-        })
+    fn is_removing_node(&self) -> bool {
+        use PlacementOperation::RemoveNode;
+        let mut actions = self.tasks.values().map(|task| &task.action);
+        actions.any(|it| matches!(it, AdminAction::SendRequest(_, RemoveNode { .. })))
     }
 }
 
@@ -340,9 +340,7 @@ impl World {
             Fault::Move => self.random_move(&map, &staying),
             Fault::AddNode => self.add_node(),
             Fault::Drain => {
-                let busy = self.map_admin.has_pending(|operation| {
-                    matches!(operation, PlacementOperation::RemoveNode { .. })
-                });
+                let busy = self.map_admin.is_removing_node();
                 let node = *self.fault_mix.rng_for(fault).choice(&hosts)?;
                 (hosts.len() > DEFAULT_REPLICAS && !busy)
                     .then_some(PlacementOperation::Drain { node })

@@ -3,7 +3,7 @@
 use sunstar_base::Micros;
 
 /// The latency and loss rates of all network links.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkQuality {
     /// The base latency of every packet.
     pub latency: Micros,
@@ -26,15 +26,7 @@ const RESEND_DELAY_MIN: Micros = Micros::from_millis(200);
 impl LinkQuality {
     /// Returns the conditions of a healthy local network.
     pub fn healthy() -> Self {
-        Self {
-            latency: Micros(50),
-            jitter: Micros(50),
-            spike_percent: 0,
-            latency_spike_max: Micros(0),
-            lost_percent: 0,
-            duplicated_percent: 0,
-            reordered_percent: 0,
-        }
+        Self { latency: Micros(50), jitter: Micros(50), ..Self::default() }
     }
 
     pub(super) fn degraded(random: &mut fastrand::Rng) -> Self {

@@ -1,5 +1,7 @@
 //! Network faults: partitions and broken connections.
 
+use std::ops::RangeInclusive;
+
 use sunstar_base::{Micros, NodeId};
 
 use super::event::{Event, FaultEnd};
@@ -8,9 +10,9 @@ use super::faults::Fault;
 use super::network::{CLIENT_HOST, Route};
 use super::world::World;
 
-const PARTITION_DURATION: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));
+const PARTITION_DURATION: RangeInclusive<Micros> = Micros::from_millis(20)..=Micros::from_secs(8);
 /// The range of the duration of each up or down phase of a flapping link.
-const FLAP_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_millis(1_500));
+const FLAP_DURATION: RangeInclusive<Micros> = Micros::from_millis(50)..=Micros::from_millis(1_500);
 
 /// Whether the bit for `host` is set in the mask `hosts`. IDs wrap, since a long run has more IDs than bits.
 const fn is_in_mask(hosts: u64, host: NodeId) -> bool {

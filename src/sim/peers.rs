@@ -37,12 +37,8 @@ impl Process {
                         out.send_to_core(self.address(other), item);
                     }
                 }
-                Output::NodeUp(ReachedNode {
-                    node,
-                    incarnation,
-                    is_first_incarnation: is_first,
-                    smp,
-                }) => {
+                Output::NodeUp(ReachedNode { node, incarnation, is_first_incarnation, smp }) => {
+                    let is_first = is_first_incarnation;
                     self.core(core).step(now, Input::NodeUp { node, incarnation, is_first, smp });
                 }
                 Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),

@@ -249,10 +249,9 @@ fn random_redis_setup(
     fault_time: Micros,
 ) -> (Workload, Option<GatewayConfig>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
-    let gateways = GatewayConfig {
-        forwards_commands: random.bool(),
-        timeout: Micros::from_secs(random.u64(1..=4)),
-    };
+    let forwards_commands = random.bool();
+    let gateways =
+        GatewayConfig { forwards_commands, timeout: Micros::from_secs(random.u64(1..=4)) };
     let pause_us = fault_time.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN;
     (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
 }

@@ -22,7 +22,7 @@ const TICK_INTERVAL: Micros = Micros::from_millis(10);
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
 const WAKE_MICROS_MAX: u64 = 20;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub(super) struct Process {
     pub(super) node: NodeId,
@@ -71,22 +71,7 @@ pub(super) struct Core {
 impl Process {
     /// Creates a process from cores that have recovered their state from disk.
     pub(super) fn new(node: NodeId, incarnation: Incarnation, id: Pid, cores: Vec<Core>) -> Self {
-        Self {
-            node,
-            id,
-            incarnation,
-            cores,
-            sockets: VecMap::new(),
-            worked_since_tick: true,
-            is_paused: false,
-            crash_countdown: None,
-            is_shutting_down: false,
-            core_queues_full: false,
-            sent_traffic: SentTraffic::default(),
-            free_disk_bytes: 0,
-            has_formatted_disk: false,
-            conflicting_cluster: None,
-        }
+        Self { node, id, incarnation, cores, worked_since_tick: true, ..Self::default() }
     }
 
     pub(super) fn core(&mut self, core: CoreId) -> &mut Core {

@@ -18,12 +18,9 @@ pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeS
         let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
         let reached = members.copied().filter(|it| peers.get(it).is_none_or(|peer| peer.up));
         let is_settled = replica.arriving_slots + replica.leaving_slots == 0;
-        GroupUsage {
-            group: replica.group,
-            epoch: if is_settled { replica.epoch } else { 0 },
-            reached: reached.collect(),
-            parts: range_usages(replica.group, &ranges),
-        }
+        let epoch = if is_settled { replica.epoch } else { 0 };
+        let parts = range_usages(replica.group, &ranges);
+        GroupUsage { group: replica.group, epoch, reached: reached.collect(), parts }
     });
     let down = peers.iter().filter(|(_, peer)| !peer.up);
     let down = down.map(|(&node, peer)| (node, now.since(peer.down_since).0 / 1_000_000));

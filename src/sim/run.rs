@@ -153,9 +153,8 @@ impl<'a, 'b> Run<'a, 'b> {
         let mut world = World::new(seed, plan.spec.clone());
         world.env.gateway_config = plan.gateway_config;
         world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
-        world.register_used_slots(
-            plan.workload.keys().chain(plan.redis_workload.keys()).map(Slot::of_key),
-        );
+        let keys = plan.workload.keys().chain(plan.redis_workload.keys());
+        world.register_used_slots(keys.map(Slot::of_key));
         world.register_used_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);

@@ -157,11 +157,9 @@ mod tests {
         assert_eq!(RunOptions::default().to_string(), "all of it");
         let wide = RunOptions { spreading: true, groups: Some(12), ..RunOptions::default() };
         assert_eq!(wide.to_string(), "spreading; 12 groups");
-        let limits = RunOptions {
-            faults_until: Some(Micros(1_500_000)),
-            without: ["pause", "crash"].map(str::to_owned).into(),
-            ..RunOptions::default()
-        };
+        let faults_until = Some(Micros(1_500_000));
+        let without = ["pause", "crash"].map(str::to_owned).into();
+        let limits = RunOptions { faults_until, without, ..RunOptions::default() };
         assert_eq!(limits.to_string(), "no fault after 1.500000 s; without crash, pause");
         let text = serde_json::to_string(&limits).expect("plain");
         assert_eq!(text, r#"{"faults_until":1500000,"without":["crash","pause"]}"#);

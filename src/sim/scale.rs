@@ -150,10 +150,8 @@ impl ScaleRun {
     /// Reads every key, and checks the history of the whole run.
     pub fn verify_history(mut self) {
         self.load_generator.read_all(&mut self.world);
-        assert_eq!(
-            self.run_phase("the last reads", |it| it.load_generator.is_idle()).failed_commands,
-            0
-        );
+        let phase = self.run_phase("the last reads", |it| it.load_generator.is_idle());
+        assert_eq!(phase.failed_commands, 0);
         self.load_generator.check_history();
     }
 

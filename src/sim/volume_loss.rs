@@ -115,10 +115,8 @@ impl World {
             return false;
         }
         let groups: Vec<GroupId> = peering.map().all_groups().map(|info| info.id).collect();
-        if groups
-            .iter()
-            .all(|&group| self.disk_repairs.reported_members.accepts(group, node, incarnation))
-        {
+        let reported = &self.disk_repairs.reported_members;
+        if groups.iter().all(|&group| reported.accepts(group, node, incarnation)) {
             let Self { nodes, env, .. } = self;
             return nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(env, node, incarnation));
         }

@@ -111,11 +111,8 @@ fn replay_and_search_agree_on_sequential_histories() {
 fn swapped_log_positions_are_detected() {
     let (mut changed, mut found) = (0, 0);
     for seed in 0..2_000 {
-        let mut records = generate(&HistoryParams {
-            unknown_per_mille: 0,
-            group_count: 1,
-            ..random_params(seed)
-        });
+        let params = HistoryParams { unknown_per_mille: 0, group_count: 1, ..random_params(seed) };
+        let mut records = generate(&params);
         let mut random = fastrand::Rng::with_seed(!seed);
         let answered: Vec<usize> =
             (0..records.len()).filter(|&at| records[at].answer().is_some()).collect();

@@ -322,10 +322,8 @@ fn identical_unknown_writes_are_interchangeable() {
         writeln!(text, "{client} 0..1 add k 1 -> unknown").expect("memory");
     }
     assert_valid(&format!("{text} 99 2..3 get k -> ok 30 @70"));
-    assert_rejected_by(
-        &format!("{text} 99 2..3 get k -> ok 61 @70"),
-        &["replay", "search", "counters"],
-    );
+    let with_read = format!("{text} 99 2..3 get k -> ok 61 @70");
+    assert_rejected_by(&with_read, &["replay", "search", "counters"]);
 }
 
 /// The search must not try all orders of many distinct unknown writes that no answer depends on.

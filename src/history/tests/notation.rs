@@ -62,10 +62,8 @@ fn read_outcome(text: &str, operation: &Operation) -> Option<Outcome> {
     let place = place.unwrap_or("g0:0");
     let (group, place) = place.split_once(':').unwrap_or(("g1", place));
     let (index, position) = place.split_once('.').unwrap_or((place, "0"));
-    let place = Place {
-        group: GroupId(group.strip_prefix('g')?.parse().ok()?),
-        index: Index(index.parse().ok()?),
-        position: position.parse().ok()?,
-    };
+    let group = GroupId(group.strip_prefix('g')?.parse().ok()?);
+    let place =
+        Place { group, index: Index(index.parse().ok()?), position: position.parse().ok()? };
     Some(Outcome::Applied(Answer { status, number, value, place }))
 }

@@ -26,11 +26,8 @@ fn assign_evenly_moves_the_fewest_items() {
             assign_evenly(&mut after, holders);
             assert!(is_even(&after, holders), "{before:?} to {after:?}");
             let fewest = even.iter().map(|way| count_moves(&before, way)).min().expect("some way");
-            assert_eq!(
-                count_moves(&before, &after),
-                fewest,
-                "{before:?} to {after:?} of {holders:?}"
-            );
+            let moves = count_moves(&before, &after);
+            assert_eq!(moves, fewest, "{before:?} to {after:?} of {holders:?}");
             let mut again = after.clone();
             assign_evenly(&mut again, holders);
             assert_eq!(again, after, "what is even stays");

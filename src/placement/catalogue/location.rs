@@ -119,10 +119,8 @@ mod tests {
         for rest in [".old", "-1", "-01-000000ab", "-1-ab", "/x", "/.."] {
             assert_eq!(BackupName::parse(&format!("{time}{rest}")), None, "{rest}");
         }
-        assert_eq!(
-            ["/b/2026-03-02", "", "/b/äääääääääääääääää"].map(BackupName::parse),
-            [None, None, None]
-        );
+        let malformed = ["/b/2026-03-02", "", "/b/äääääääääääääääää"];
+        assert_eq!(malformed.map(BackupName::parse), [None, None, None]);
     }
 
     #[test]

@@ -104,11 +104,8 @@ impl<'a> BackupRunner<'a> {
 
     /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
     fn scan_store(&mut self) -> Result<BackupStoreScan, String> {
-        let mut scan = BackupStoreScan {
-            catalogue: self.backup_io.catalogue()?,
-            sizes: BTreeMap::new(),
-            errors: Vec::new(),
-        };
+        let catalogue = self.backup_io.catalogue()?;
+        let mut scan = BackupStoreScan { catalogue, sizes: BTreeMap::new(), errors: Vec::new() };
         for entry in scan.catalogue.scheduled() {
             match self.stored_size(entry) {
                 Ok(size) => _ = scan.sizes.insert(entry.location.clone(), size),

@@ -53,10 +53,8 @@ fn one_backup_is_due_in_each_period_until_it_is_verified() {
     catalogue.apply(&backup_change(1, None, 0), HOUR_MS + 7, NEWEST_VERSION);
     assert_eq!(catalogue.location_if_due(HOUR_MS + 8), Some("/b"));
     catalogue.apply(&backup_change(1, Some(1), 9), HOUR_MS + 9, NEWEST_VERSION);
-    assert_eq!(
-        [2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.location_if_due(at)),
-        [None, Some("/b")]
-    );
+    let locations = [2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.location_if_due(at));
+    assert_eq!(locations, [None, Some("/b")]);
 }
 
 #[test]

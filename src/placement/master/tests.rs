@@ -109,10 +109,8 @@ fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
         assert_eq!(lane_leaders(&master), [first, 3]);
     }
     assert_eq!(set_lane_leader(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
-    assert_eq!(
-        set_lane_leader(&mut master, 2, 2),
-        Err(Refusal::UnknownGroup(GroupId(1).with_lane(2)))
-    );
+    let refusal = set_lane_leader(&mut master, 2, 2);
+    assert_eq!(refusal, Err(Refusal::UnknownGroup(GroupId(1).with_lane(2))));
 
     for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
         let mut master = master.clone();
@@ -236,6 +234,7 @@ fn invalid_commands_are_rejected_with_a_reason() {
     let mut master = new_master(3, 2);
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
     let slot = Slot::new(7).expect("small");
+    let add_node_at = |peer_address| Command::AddNode(NodeInfo { peer_address, ..node_info(4) });
     for (command, refusal) in [
         (join(0, 1), Refusal::NoChange),
         (join(5_000, 1), Refusal::TooManyGroups),
@@ -251,13 +250,10 @@ fn invalid_commands_are_rejected_with_a_reason() {
         (Command::Move { slots: vec![slot], to: g9 }, Refusal::UnknownGroup(g9)),
         (Command::Forget(g1), Refusal::NotLeaving(g1)),
         (Command::AddNode(node_info(0)), Refusal::ZeroNode),
-        (
-            Command::AddNode(NodeInfo { peer_address: "h".repeat(263), ..node_info(4) }),
-            Refusal::LongAddress { length: 263 },
-        ),
+        (add_node_at("h".repeat(263)), Refusal::LongAddress { length: 263 }),
         (Command::AddNode(node_info(3)), Refusal::NoChange),
         (
-            Command::AddNode(NodeInfo { peer_address: "host2:1".to_owned(), ..node_info(4) }),
+            add_node_at("host2:1".to_owned()),
             Refusal::AddressTaken { node: NodeId(2), address: "host2:1".to_owned() },
         ),
         (Command::Drain(NodeId(8)), Refusal::UnknownNode(NodeId(8))),

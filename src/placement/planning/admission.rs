@@ -151,12 +151,10 @@ fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -
         draft.map.slot_owners_mut().fill(group.id);
         draft.map.layout = layout;
         let bytes = stats.sizes.by_group(&draft.map)[&group.id];
+        let is_half_free = |node| stats.utilization(node, bytes) <= MemoryUtilization::HALF;
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
-            || group
-                .members
-                .iter()
-                .all(|&node| stats.utilization(node, bytes) <= MemoryUtilization::HALF);
+            || group.members.iter().copied().all(is_half_free);
         // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
         let verdict = check_safety(stats, master, &draft, Initiator::Operator);
         (would_stay && matches!(verdict, Ok(()) | Err(SafetyViolation::UnknownSize(_))))

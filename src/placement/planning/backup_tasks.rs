@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
-use super::plan_input::{NodeHealth, PlanInput};
+use super::plan_input::PlanInput;
 use super::report::BackupTaskState;
 use crate::NodeTasks;
 
@@ -13,10 +13,7 @@ const BACKUP_RETRY_S: u64 = 10;
 const SAME_NODE_RETRY_S: u64 = 60;
 
 fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupTaskState)> {
-    let work = |(&node, health): (&NodeId, &NodeHealth<'a>)| {
-        if let NodeHealth::Up(_, state) = *health { Some((node, &state.backup)) } else { None }
-    };
-    input.health.iter().filter_map(work).collect()
+    input.health.iter().filter_map(|(&node, it)| Some((node, &it.state()?.backup))).collect()
 }
 
 /// Returns the seconds since a node's backup work failed, unless a backup has succeeded since.

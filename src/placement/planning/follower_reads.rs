@@ -47,10 +47,8 @@ mod tests {
         let groups = vec![GroupUsage { group, parts, ..GroupUsage::default() }];
         let reads = vec![(group, vec![part((45, 45), 7)])];
         let mut leader = NodeState { groups, reads, ..NodeState::default() };
-        let reads = vec![
-            (group, vec![part((5, 15), 101), part((30, 30), 8)]),
-            (GroupId(2), vec![part((50, 50), 9)]),
-        ];
+        let own_reads = vec![part((5, 15), 101), part((30, 30), 8)];
+        let reads = vec![(group, own_reads), (GroupId(2), vec![part((50, 50), 9)])];
         add_reads(&mut leader, [&NodeState { reads, ..NodeState::default() }].into_iter());
         let sums = [part((0, 9), 51), part((10, 19), 52), part((30, 30), 8), part((40, 49), 8)];
         assert_eq!(leader.groups[0].parts, sums);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, GroupId, NodeId};
 
 use super::formatting::{join, mebibytes};
-use super::plan_input::{COPY_DEBOUNCE_DELAY, NodeHealth, PlanInput, ProposedStep};
+use super::plan_input::{COPY_DEBOUNCE_DELAY, PlanInput, ProposedStep};
 use super::split::{GroupSplit, may_move_slots};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
@@ -21,7 +21,7 @@ pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep>
     // Count only owned slots: splitting a group moves neither its working memory nor slots already migrating away.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
-        *sizes.entry(group).or_default() += input.stats.sizes.range_bytes((first, last));
+        *sizes.entry(group).or_default() += input.stats.sizes.range_bytes(first..=last);
     }
     let mut large: Vec<_> = sizes.into_iter().filter(|it| it.1 > bytes_max).collect();
     large.sort_by_key(|it| std::cmp::Reverse(it.1));
@@ -36,10 +36,7 @@ pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep>
 
 /// Returns the lowest `--max-group-size` of any node. The default applies only if several groups own slots.
 fn size_limit(input: &PlanInput<'_>) -> Option<u64> {
-    let named = input.health.values().filter_map(|health| match health {
-        NodeHealth::Up(_, state) => state.group_bytes_max,
-        _ => None,
-    });
+    let named = input.health.values().filter_map(|health| health.state()?.group_bytes_max);
     named.min().or_else(|| (input.slot_counts.len() > 1).then_some(DEFAULT_GROUP_BYTES_MAX))
 }
 
@@ -69,10 +66,8 @@ fn split_group(
     let place = join(&members);
     match idle.min_by_key(|it| (load(it.id), it.members != members)) {
         Some(&GroupInfo { id: to, members: ref to_members, .. }) if *to_members == members => {
-            Some((
-                format!("give {} to {to}", mebibytes(selection.bytes)),
-                Action::MoveSlots { from, to, ranges: selection.ranges },
-            ))
+            let what = format!("give {} to {to}", mebibytes(selection.bytes));
+            Some((what, Action::MoveSlots { from, to, ranges: selection.ranges }))
         }
         Some(idle) => Some((
             format!("put the idle {} on {place}", idle.id),
@@ -99,6 +94,6 @@ fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, C
 }
 
 fn home_core(input: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
-    let cores = if let NodeHealth::Up(_, state) = input.health[&node] { state.cores } else { 0 };
+    let cores = input.health[&node].state().map_or(0, |state| state.cores);
     (node, ShardMap::home_core(group, cores.max(1)))
 }

@@ -108,12 +108,8 @@ impl<'a> MemoryImbalance<'a> {
         target_node: NodeId,
     ) -> Self {
         let gap = Self { input, node_footprints, fuller_node, target_node, gap_bytes: 0 };
-        Self {
-            gap_bytes: 2 * node_footprints[&fuller_node]
-                .bytes
-                .saturating_sub(gap.balanced_bytes(fuller_node, &[fuller_node, target_node])),
-            ..gap
-        }
+        let balanced = gap.balanced_bytes(fuller_node, &[fuller_node, target_node]);
+        Self { gap_bytes: 2 * node_footprints[&fuller_node].bytes.saturating_sub(balanced), ..gap }
     }
 
     /// Returns the bytes that `node` would hold if all `peers` were equally full.
@@ -135,42 +131,31 @@ impl<'a> MemoryImbalance<'a> {
             let is_up = it.members.iter().all(|node| !input.stats.down_nodes.contains(node));
             is_up && input.policy.swap_keeps_zones(&it.members, from, to)
         };
-        let mut groups: Vec<_> = groups
-            .iter()
-            .filter(may_go)
-            .map(|&it| (input.group_footprint(it.id).bytes, it))
-            .collect();
+        let movable = groups.iter().filter(may_go);
+        let mut groups: Vec<_> =
+            movable.map(|&it| (input.group_footprint(it.id).bytes, it)).collect();
         groups.sort_by_key(|&(bytes, _)| bytes.abs_diff(self.gap_bytes / 2));
         let whole = groups.iter().find_map(|&(bytes, group)| self.move_replica(group, bytes));
         let (what, action) =
             whole.or_else(|| groups.iter().find_map(|it| self.split_group(it.1)))?;
         let [most, least] = [from, to].map(|node| {
-            format!(
-                "{} ({}%)",
-                mebibytes(self.node_footprints[&node].bytes),
-                self.utilization(node, 0).percent()
-            )
+            let size = mebibytes(self.node_footprints[&node].bytes);
+            format!("{size} ({}%)", self.utilization(node, 0).percent())
         });
         let reason = format!("{from} holds {most} and {to} {least}: {what}");
-        let delay = if self.utilization(from, 0) > MemoryUtilization::CRITICAL {
-            Micros(0)
-        } else {
-            COPY_DEBOUNCE_DELAY
-        };
+        let is_urgent = self.utilization(from, 0) > MemoryUtilization::CRITICAL;
+        let delay = if is_urgent { Micros(0) } else { COPY_DEBOUNCE_DELAY };
         Some(ProposedStep { reason, action, delay })
     }
 
     /// Whether moving `bytes` reduces the memory imbalance: the target node's utilization must stay below the source's
     /// current one by a quarter of their current difference.
     fn is_worth_moving(&self, bytes: u64) -> bool {
-        let [most, least] =
-            [self.fuller_node, self.target_node].map(|node| self.utilization(node, 0).0);
-        bytes >= (self.node_footprints[&self.fuller_node].bytes / 100).max(1)
-            && self.utilization(self.target_node, bytes).0 <= most - (most - least) / 4
-            && self
-                .input
-                .stats
-                .fits(self.target_node, self.node_footprints[&self.target_node].bytes + bytes)
+        let Self { input, node_footprints, fuller_node, target_node, .. } = *self;
+        let [most, least] = [fuller_node, target_node].map(|node| self.utilization(node, 0).0);
+        bytes >= (node_footprints[&fuller_node].bytes / 100).max(1)
+            && self.utilization(target_node, bytes).0 <= most - (most - least) / 4
+            && input.stats.fits(target_node, node_footprints[&target_node].bytes + bytes)
     }
 
     /// Whether a recent automatic step may be reversed before its cooldown ends, because a node is filling up.
@@ -191,10 +176,8 @@ impl<'a> MemoryImbalance<'a> {
     }
 
     fn move_replica(&self, group: &GroupInfo, bytes: u64) -> Option<(String, Action)> {
-        (self.is_worth_moving(bytes)
-            && !self.would_undo_recent_move(group)
-            && !self.is_losing_slots(group.id))
-        .then(|| {
+        let is_useful = self.is_worth_moving(bytes) && !self.would_undo_recent_move(group);
+        (is_useful && !self.is_losing_slots(group.id)).then(|| {
             let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
             let groups = vec![(group.id, members)];
             let what = format!("move {} with {}", group.id, mebibytes(bytes));
@@ -206,9 +189,8 @@ impl<'a> MemoryImbalance<'a> {
         let PlanInput { stats, map, policy, .. } = *self.input;
         let members = with_member_replaced(&group.members, self.fuller_node, self.target_node);
         let split = GroupSplit { stats, map, policy, group: group.id, members };
-        let excluded = self
-            .input
-            .recently_moved_from(split.existing_destination().filter(|_| !self.may_undo_step()));
+        let destination = split.existing_destination().filter(|_| !self.may_undo_step());
+        let excluded = self.input.recently_moved_from(destination);
         let selection = split.select_slots(self.bytes_to_move(), &excluded);
         let gains = self.is_worth_moving(selection.bytes) && selection.bytes >= self.gap_bytes / 8;
         (gains && !self.would_undo_recent_move(group)).then(|| split.next_step(selection))?

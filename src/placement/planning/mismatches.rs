@@ -26,14 +26,8 @@ pub(super) fn describe_mismatches(
     map: &ShardMap,
     health: &BTreeMap<NodeId, NodeHealth<'_>>,
 ) -> Vec<String> {
-    let states: Vec<(NodeId, &NodeState)> = health
-        .iter()
-        .filter_map(
-            |(&node, it)| {
-                if let NodeHealth::Up(_, state) = it { Some((node, *state)) } else { None }
-            },
-        )
-        .collect();
+    let states: Vec<_> =
+        health.iter().filter_map(|(&node, it)| Some((node, it.state()?))).collect();
     let mut found = BTreeMap::<(NodeId, MismatchCause), BTreeSet<GroupId>>::new();
     for real in states.iter().flat_map(|(_, state)| &state.deviations) {
         let Some(info) = map.group(real.group) else { continue };
@@ -129,12 +123,9 @@ mod tests {
         assert_eq!(describe(&[1, 2], &[3], &[], false), format!("{lacks}: it is catching up"));
         assert!(describe(&[1, 2], &[3], &[], true).starts_with(&format!("{lacks}: it is down")));
         assert!(describe(&[1, 2], &[3], &[3], false).ends_with("`sunstar ctl member replace n3`"));
-        assert_eq!(
-            describe(&[1, 2, 4], &[], &[], false),
-            format!(
-                "{lacks}: it is not taken in yet; n4 still votes in g1, where the map does not name it"
-            )
-        );
+        let surplus = "n4 still votes in g1, where the map does not name it";
+        let expected = format!("{lacks}: it is not taken in yet; {surplus}");
+        assert_eq!(describe(&[1, 2, 4], &[], &[], false), expected);
         assert_eq!(describe(&[1, 2, 3], &[], &[], true), "", "the report is older than the map");
     }
 
@@ -143,9 +134,8 @@ mod tests {
         let (n2, content) = (NodeId(2), NodeState::default());
         let refuses = NodeState { refused: vec![n2], down: vec![(n2, 9)], ..NodeState::default() };
         let states = |third| [(NodeId(1), &refuses), (NodeId(3), third), (NodeId(4), &content)];
-        assert!(
-            disk_warning(&states(&content), n2).is_some_and(|it| it.contains("but not by n1;"))
-        );
+        let warning = disk_warning(&states(&content), n2);
+        assert!(warning.is_some_and(|it| it.contains("but not by n1;")));
         assert_eq!(disk_warning(&states(&refuses), n2), None, "its disk is the new one");
     }
 }

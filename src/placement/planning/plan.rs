@@ -37,21 +37,16 @@ type ProposeStepFn = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<ProposedStep
 
 impl CheckedStep {
     pub(super) fn description(&self) -> Option<String> {
-        if let Command::Take(Step { reason, .. }) = self.command.base() {
-            Some(reason.clone())
-        } else {
-            None
-        }
+        let Command::Take(Step { reason, .. }) = self.command.base() else { return None };
+        Some(reason.clone())
     }
 }
 
 impl PlacementPlan {
     pub(super) fn compute(input: &PlanInput<'_>) -> Self {
         if let Some(doubt) = reason_to_pause(input) {
-            return Self {
-                wait_reasons: vec![format!("no step is taken while {doubt}")],
-                ..Self::default()
-            };
+            let wait_reasons = vec![format!("no step is taken while {doubt}")];
+            return Self { wait_reasons, ..Self::default() };
         }
         let mut waits = Vec::new();
         let nodes_to_readmit = repair::nodes_to_readmit(input, &mut waits);
@@ -84,14 +79,8 @@ impl PlacementPlan {
 fn reason_to_pause(input: &PlanInput<'_>) -> Option<String> {
     let expected = input.health.iter().filter(|(node, _)| !input.policy.lost.contains(node));
     let down = expected.clone().filter(|(_, health)| matches!(health, NodeHealth::Down(_))).count();
-    let programs: BTreeSet<_> =
-        input
-            .health
-            .values()
-            .filter_map(|health| {
-                if let NodeHealth::Up(_, state) = health { Some(&state.program) } else { None }
-            })
-            .collect();
+    let states = input.health.values().copied().filter_map(NodeHealth::state);
+    let programs: BTreeSet<_> = states.map(|state| &state.program).collect();
     if input.view.master.pending_recovery().is_some() {
         Some("the groups are being reconciled".to_owned())
     } else if 2 * down >= expected.count() {

@@ -63,14 +63,18 @@ pub(super) struct ProposedStep {
     pub(super) delay: Micros,
 }
 
+impl<'a> NodeHealth<'a> {
+    /// Returns the node's latest report, if the node is up.
+    pub(super) const fn state(self) -> Option<&'a NodeState> {
+        if let Self::Up(_, state) = self { Some(state) } else { None }
+    }
+}
+
 impl ProposedStep {
     /// Returns the command that logs this step, which was planned on `map`.
     pub(super) fn to_command(&self, map: &ShardMap) -> Command {
-        Command::Take(Step {
-            epoch: map.epoch,
-            reason: self.reason.clone(),
-            action: self.action.clone(),
-        })
+        let Self { reason, action, .. } = self.clone();
+        Command::Take(Step { epoch: map.epoch, reason, action })
     }
 }
 
@@ -118,9 +122,8 @@ impl<'a> PlanInput<'a> {
 
     /// Whether no slot is migrating, so that each slot's size is counted in exactly one group.
     pub(super) fn no_slot_is_migrating(&self) -> bool {
-        self.slot_counts
-            .keys()
-            .all(|group| self.group_usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
+        let mut owners = self.slot_counts.keys();
+        owners.all(|group| self.group_usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
     }
 
     /// Whether a majority of a group's members is not down.
@@ -164,10 +167,8 @@ impl<'a> PlanInput<'a> {
     /// Returns the node with the highest memory utilization among those that may receive a replica.
     pub(super) fn fullest_node(&self) -> Option<(MemoryUtilization, NodeId)> {
         let held = self.node_footprints();
-        self.candidates()
-            .into_iter()
-            .map(|node| (self.stats.utilization(node, held[&node].bytes), node))
-            .max()
+        let nodes = self.candidates().into_iter();
+        nodes.map(|node| (self.stats.utilization(node, held[&node].bytes), node)).max()
     }
 
     /// Returns how many seconds must pass before the planner may reverse an automatic shard map change.

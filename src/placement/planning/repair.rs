@@ -70,12 +70,8 @@ struct RebuildPlan<'a> {
 impl<'a> RebuildPlan<'a> {
     fn new(input: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
         let (targets, replica_moves) = (input.candidates(), MoveBatch::new(input));
-        let mut all = Self {
-            replica_moves,
-            can_rebuild: false,
-            group_split_step: None,
-            blocked_groups: BTreeMap::new(),
-        };
+        let (group_split_step, blocked_groups) = (None, BTreeMap::new());
+        let mut all = Self { replica_moves, can_rebuild: false, group_split_step, blocked_groups };
         let evacuation = LazyCell::new(|| evacuation_planner(input));
         let slots_rest = LazyCell::new(|| input.no_slot_is_migrating());
         for group in input.groups() {
@@ -248,19 +244,15 @@ pub(super) fn continue_drain(
     }
     let evacuation = LazyCell::new(|| evacuation_planner(input));
     left.into_iter().find_map(|(group, from)| {
-        let step = evacuation.next_step(group, from);
-        if step.is_none() {
+        let Some((what, action)) = evacuation.next_step(group, from) else {
             waits.push(format!(
                 "{from} is drained, but no node can take {}: let one join, or undrain it",
                 group.id
             ));
-        }
-        let (what, action) = step?;
-        Some(ProposedStep {
-            reason: format!("{from} is drained: {what}"),
-            action,
-            delay: Micros(0),
-        })
+            return None;
+        };
+        let reason = format!("{from} is drained: {what}");
+        Some(ProposedStep { reason, action, delay: Micros(0) })
     })
 }
 

@@ -89,11 +89,8 @@ pub(super) fn improve_placement(
         (plain.clone(), plain.policy.replicas > master.policy().replicas);
     for mut pending in vacancies {
         let may_lack = !pending.old_members.is_empty() && !asks_for_more;
-        let drained = pending
-            .old_members
-            .iter()
-            .filter(|it| options.may_defer_drain && plain.map.draining.contains(it));
-        let drained: Vec<_> = drained.copied().collect();
+        let mut drained = pending.old_members.to_vec();
+        drained.retain(|it| options.may_defer_drain && plain.map.draining.contains(it));
         placer.choose_members(&mut pending, &hosts, may_lack, &drained);
         let leader = pending.leader(before, &plain.policy, owners.len());
         let info = draft.map.group_mut(pending.proposed_entry.id).expect("it is from this map");

@@ -222,12 +222,8 @@ fn check_fault_tolerance(
     let down = new.members.iter().filter(|node| stats.down_nodes.contains(node));
     let newest = down.min_by_key(|node| old.members.contains(node));
     if let Some(&node) = newest.filter(|_| is_up.len() < was_up.len()) {
-        return Err(SafetyViolation::Down {
-            group,
-            node,
-            before: was_up.len(),
-            after: is_up.len(),
-        });
+        let (before, after) = (was_up.len(), is_up.len());
+        return Err(SafetyViolation::Down { group, node, before, after });
     }
     let worst_loss = |up: &[NodeId]| {
         let zone_counts = up.iter().map(|&node| (1 + draft.policy.in_zone(up, node, node), node));

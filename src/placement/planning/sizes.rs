@@ -4,6 +4,7 @@
 //! would put on each node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use sunstar_base::{GroupId, SLOT_COUNT};
 
@@ -38,11 +39,8 @@ pub(super) struct SizeEstimates {
 
 impl Default for ReportedSizes {
     fn default() -> Self {
-        Self {
-            slot_bytes: vec![None; SLOT_COUNT.into()],
-            group_bytes: BTreeMap::new(),
-            cached_slot_ranges: (0, Vec::new()),
-        }
+        let slot_bytes = vec![None; SLOT_COUNT.into()];
+        Self { slot_bytes, group_bytes: BTreeMap::new(), cached_slot_ranges: (0, Vec::new()) }
     }
 }
 
@@ -59,10 +57,8 @@ impl ReportedSizes {
             // During a migration the map does not show which slots a group has, so its report only fills in unknown sizes.
             let is_settled = usage.epoch == map.epoch;
             let from = self.cached_slot_ranges.1.partition_point(|it| it.2 < usage.group);
-            for &(first, last, _) in self.cached_slot_ranges.1[from..]
-                .iter()
-                .take_while(|it| is_settled && it.2 == usage.group)
-            {
+            let ranges = self.cached_slot_ranges.1[from..].iter();
+            for &(first, last, _) in ranges.take_while(|it| is_settled && it.2 == usage.group) {
                 self.slot_bytes[usize::from(first)..=usize::from(last)].fill(Some(0));
             }
             for part in &usage.parts {
@@ -118,17 +114,14 @@ impl ReportedSizes {
         let unreported_groups: BTreeSet<_> = unreported_groups.collect();
         let partial = fresh.iter().flat_map(|state| &state.partial);
         let loading_groups = partial.filter(|it| unreported_groups.contains(it)).copied().collect();
-        SizeEstimates {
-            prefix_sums: [0].into_iter().chain(sums).collect(),
-            overhead_bytes,
-            unreported_groups,
-            loading_groups,
-        }
+        let prefix_sums = [0].into_iter().chain(sums).collect();
+        SizeEstimates { prefix_sums, overhead_bytes, unreported_groups, loading_groups }
     }
 }
 
 impl SizeEstimates {
-    pub(super) fn range_bytes(&self, (first, last): (u16, u16)) -> u64 {
+    pub(super) fn range_bytes(&self, slots: RangeInclusive<u16>) -> u64 {
+        let (first, last) = slots.into_inner();
         self.prefix_sums[usize::from(last) + 1] - self.prefix_sums[usize::from(first)]
     }
 
@@ -136,7 +129,7 @@ impl SizeEstimates {
     pub(super) fn by_group(&self, map: &ShardMap) -> BTreeMap<GroupId, u64> {
         let mut groups = self.overhead_bytes.clone();
         for (first, last, group) in map.ranges() {
-            *groups.entry(group).or_default() += self.range_bytes((first, last));
+            *groups.entry(group).or_default() += self.range_bytes(first..=last);
         }
         groups
     }

@@ -35,7 +35,7 @@ impl GroupSplit<'_> {
         let mut selection = SlotSelection { ranges: Vec::new(), bytes: 0 };
         let own = self.map.ranges().into_iter().filter(|range| range.2 == self.group);
         for slot in own.rev().flat_map(|(first, last, _)| (first..=last).rev()) {
-            let bytes = self.stats.sizes.range_bytes((slot, slot));
+            let bytes = self.stats.sizes.range_bytes(slot..=slot);
             let is_nearer = 2 * selection.bytes + bytes < 2 * wanted;
             if is_nearer && excluded.iter().all(|&(first, last)| !(first..=last).contains(&slot)) {
                 selection.bytes += bytes;

@@ -165,11 +165,9 @@ impl Supervisor {
         let is_follow_up =
             since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_STEP_WINDOW);
         // Wait for all nodes' reports, because an unreported node may lack memory for the data that the step assigns it.
-        let knows_all = self.has_awaited_reports(now)
-            || map
-                .nodes
-                .iter()
-                .all(|it| self.reports.contains_key(&it.id) || cluster.down_nodes.contains(&it.id));
+        let is_known =
+            |node| self.reports.contains_key(&node) || cluster.down_nodes.contains(&node);
+        let knows_all = self.has_awaited_reports(now) || map.nodes.iter().all(|it| is_known(it.id));
         if now < since + next.debounce_delay && !is_follow_up || !knows_all {
             self.pending_step = Some((next.debounce_delay, since));
             return None;
@@ -305,21 +303,16 @@ impl Supervisor {
 
     fn plan_status(input: &PlanInput<'_>) -> (PlacementPlan, PlanStatus) {
         let plan = PlacementPlan::compute(input);
-        let readmits = plan
-            .nodes_to_readmit
-            .first()
-            .map(|node| format!("{node} has a new data directory: let it in"));
+        let (master, backup_failure) = (input.view.master, backup_tasks::last_failure(input));
+        let readmitted = plan.nodes_to_readmit.first();
+        let readmits = readmitted.map(|node| format!("{node} has a new data directory: let it in"));
         let status = PlanStatus {
             policy: input.policy.clone(),
             next: plan.next_step.as_ref().and_then(CheckedStep::description).or(readmits),
             waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(input)).collect(),
             spreading: describe_slot_spreading(input),
-            steps: input.view.master.recent_auto_steps(),
-            backups: input
-                .view
-                .master
-                .catalogue()
-                .status(backup_tasks::last_failure(input), input.now.0 / 1_000),
+            steps: master.recent_auto_steps(),
+            backups: master.catalogue().status(backup_failure, input.now.0 / 1_000),
             chores: NodeTasks::default(),
         };
         (plan, status)
@@ -333,22 +326,15 @@ impl Supervisor {
     }
 
     fn usage_by_group(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
-        self.fresh_reports(now)
-            .into_iter()
-            .flat_map(|it| &it.groups)
-            .map(|it| (it.group, it))
-            .collect()
+        let usages = self.fresh_reports(now).into_iter().flat_map(|it| &it.groups);
+        usages.map(|it| (it.group, it)).collect()
     }
 
     /// Collects data sizes and node capacities for the planner. A node that only the shard master's leader cannot reach
     /// keeps its replicas, but gets no new data.
-    fn planning_stats(
-        &self,
-        now: Time,
-        MasterView { master, leader, .. }: MasterView<'_>,
-    ) -> CapacityStats {
-        let missed = self.reports.get(&leader).into_iter().flat_map(|it| &it.state.down);
-        self.capacity_stats(now, master.latest(), missed.map(|it| it.0).collect())
+    fn planning_stats(&self, now: Time, view: MasterView<'_>) -> CapacityStats {
+        let missed = self.reports.get(&view.leader).into_iter().flat_map(|it| &it.state.down);
+        self.capacity_stats(now, view.master.latest(), missed.map(|it| it.0).collect())
     }
 
     fn capacity_stats(
@@ -361,17 +347,14 @@ impl Supervisor {
         // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
         let outdated = self.reports.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
-        let evictable = &EvictionEstimate::from_reports(
-            &outdated.chain(fresh.iter().copied()).collect::<Vec<_>>(),
-        );
+        let states: Vec<_> = outdated.chain(fresh.iter().copied()).collect();
+        let evictable = &EvictionEstimate::from_reports(&states);
         let declared = self.declared_memory.iter().map(|(&node, &memory)| {
             let state = NodeState { memory, maxmemory, evicts, ..NodeState::default() };
             (node, MemoryCapacity::new(&state, evictable))
         });
-        let reported = self
-            .reports
-            .iter()
-            .map(|(&node, it)| (node, MemoryCapacity::new(&it.state, evictable)));
+        let reports = self.reports.iter();
+        let reported = reports.map(|(&node, it)| (node, MemoryCapacity::new(&it.state, evictable)));
         let unmapped = self.reports.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
             let others =
                 it.state.replicas.iter().filter(|it| !group_members(map, it.0).contains(node));
@@ -392,11 +375,7 @@ impl Supervisor {
         }
     }
 
-    fn health(
-        &self,
-        now: Time,
-        MasterView { master, leader, .. }: MasterView<'_>,
-    ) -> BTreeMap<NodeId, NodeHealth<'_>> {
+    fn health(&self, now: Time, view: MasterView<'_>) -> BTreeMap<NodeId, NodeHealth<'_>> {
         let usage = self.usage_by_group(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
         let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
@@ -409,7 +388,7 @@ impl Supervisor {
             if let Some(report) = report.filter(|it| it.is_fresh(now)) {
                 return NodeHealth::Up(seconds_since(report.up_since), &report.state);
             }
-            let leader_state = self.reports.get(&leader).map(|it| &it.state);
+            let leader_state = self.reports.get(&view.leader).map(|it| &it.state);
             let is_missed = leader_state.is_some_and(|it| it.down.iter().any(|it| it.0 == node));
             match silences.remove(&node).filter(|_| is_missed && !reached.contains(&node)) {
                 // Use the median reported downtime, so that one restarted peer or one long-broken link cannot skew the
@@ -417,15 +396,14 @@ impl Supervisor {
                 Some(mut seconds) => {
                     seconds.sort_unstable();
                     let median = seconds[seconds.len() / 2];
-                    let later = report
-                        .map(|it| it.received_at)
-                        .max(self.downtime_reset_at.get(&node).copied());
+                    let reset_at = self.downtime_reset_at.get(&node).copied();
+                    let later = report.map(|it| it.received_at).max(reset_at);
                     NodeHealth::Down(later.map_or(median, |it| median.min(seconds_since(it))))
                 }
                 None => NodeHealth::NotReporting,
             }
         };
-        master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
+        view.master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
     }
 
     fn plan_input<'a>(
@@ -443,9 +421,7 @@ impl Supervisor {
             map,
             policy: master.policy(),
             now: wall,
-            since_first_report_s: self
-                .first_report_at
-                .map_or(0, |began| now.since(began).0 / 1_000_000),
+            since_first_report_s: self.first_report_at.map_or(0, |at| now.since(at).0 / 1_000_000),
             health: self.health(now, view),
             rejected_nodes: refused.filter(|&node| map.node(node).is_some()).collect(),
             group_usage: self.usage_by_group(now),

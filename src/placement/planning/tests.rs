@@ -115,6 +115,11 @@ impl World {
         self.apply(&Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() }))
     }
 
+    fn set_replace_after(&mut self, seconds: u32) {
+        let replace_after_s = Some(seconds);
+        self.set_policy(PolicyOverrides { replace_after_s, ..PolicyOverrides::default() }).unwrap();
+    }
+
     fn apply(&mut self, command: &Command) -> Result<u64, Refusal> {
         self.master.apply(command, WallTime(self.now_s * 1_000_000))
     }
@@ -155,12 +160,8 @@ impl World {
             let Some(&(leader, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
             let down: Vec<_> =
                 self.down_since.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
-            let up: Vec<_> = self
-                .reports
-                .keys()
-                .copied()
-                .filter(|it| !self.down_since.contains_key(it))
-                .collect();
+            let mut up: Vec<_> = self.reports.keys().copied().collect();
+            up.retain(|it| !self.down_since.contains_key(it));
             let (map, sizes) = (self.master.latest(), self.group_sizes());
             for &node in &up {
                 let groups =
@@ -181,12 +182,8 @@ impl World {
                 self.supervisor.record_report(now, map, node, state);
             }
             let converged_groups = &map.all_groups().map(|it| it.id).collect();
-            let view = MasterView {
-                master: &self.master,
-                version: self.version,
-                leader,
-                converged_groups,
-            };
+            let master = &self.master;
+            let view = MasterView { master, version: self.version, leader, converged_groups };
             let command = self.supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
             let tasks_of = |node| (node, self.supervisor.respond(node, leader).chores);
@@ -226,9 +223,8 @@ impl World {
             let up = self.live_members(group);
             let beside = |node: &NodeId| {
                 let zone = zones.get(node);
-                up.iter()
-                    .filter(|it| *it == node || zone.is_some() && zones.get(it) == zone)
-                    .count()
+                let shares_zone = |other: &NodeId| zone.is_some() && zones.get(other) == zone;
+                up.iter().filter(|it| *it == node || shares_zone(it)).count()
             };
             [group.members.len(), up.len(), up.len() - up.iter().map(beside).max().unwrap_or(0)]
         };
@@ -381,10 +377,8 @@ fn a_joining_node_gets_a_fair_share_and_nothing_else_moves() {
     for id in 7..=12 {
         let before: Vec<_> = (1..id).map(|it| world.node_bytes(NodeId(it))).collect();
         world.join(id, &format!("z{}", id % 3));
-        assert!(
-            (1..).zip(&before).all(|(it, &bytes)| world.node_bytes(NodeId(it)) <= bytes),
-            "n{id}"
-        );
+        let mut earlier = (1..).zip(&before);
+        assert!(earlier.all(|(it, &bytes)| world.node_bytes(NodeId(it)) <= bytes), "n{id}");
         assert!(Some(&world.node_bytes(NodeId(id))) < before.iter().max(), "n{id}");
         world.run(700);
         world.converge();
@@ -453,9 +447,7 @@ fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
         world.report(id).flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
-    world
-        .set_policy(PolicyOverrides { replace_after_s: Some(7), ..PolicyOverrides::default() })
-        .unwrap();
+    world.set_replace_after(7);
     world.run(20);
     assert_eq!(world.master.policy().replace_after_s, 7, "flags that stay undo no command");
 }
@@ -546,11 +538,8 @@ fn a_failed_backup_is_retried_on_another_node() {
     let idle = BackupTaskState { verifies: true, ..BackupTaskState::default() };
     let failed =
         |ago_s| BackupTaskState { failure: Some(("no room".to_owned(), ago_s)), ..idle.clone() };
-    assert_eq!(
-        takers(&mut world, BackupTaskState::default()),
-        [(2, true)],
-        "n1 is of an old release"
-    );
+    let never_verifies = BackupTaskState::default();
+    assert_eq!(takers(&mut world, never_verifies), [(2, true)], "n1 is of an old release");
     assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
     assert_eq!(takers(&mut world, BackupTaskState { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);

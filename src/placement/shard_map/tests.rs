@@ -124,10 +124,8 @@ fn invalid_node_lists_get_specific_errors() {
     let refused = |nodes, groups| ShardMap::initial(nodes, groups).expect_err("a bad list");
     assert_eq!(refused(vec![], 1), PlacementError::NoNodes);
     assert_eq!(refused(vec![node_info(1), node_info(0)], 1), PlacementError::ZeroNode);
-    assert_eq!(
-        refused([2, 1, 2].map(node_info).into(), 1),
-        PlacementError::DuplicateNode(NodeId(2))
-    );
+    let with_duplicate = [2, 1, 2].map(node_info);
+    assert_eq!(refused(with_duplicate.into(), 1), PlacementError::DuplicateNode(NodeId(2)));
     assert_eq!(refused((1..=257).map(node_info).collect(), 1), PlacementError::TooManyNodes(257));
     assert_eq!(refused(vec![node_info(1)], 0), PlacementError::NoGroups);
     let message = refused(vec![node_info(1)], 16_385).to_string();

@@ -101,12 +101,9 @@ type DatabaseState = BTreeMap<Value, KeyState>;
 
 /// Whether a valid serial order exists, by brute force from the definition of strict serializability.
 fn has_serial_order(remaining: &[&Transaction], state: &DatabaseState) -> bool {
-    let counters: BTreeSet<&Value> = remaining
-        .iter()
-        .flat_map(|it| &it.operations)
-        .filter(|it| matches!(it, Operation::Increment { .. }))
-        .map(Operation::key)
-        .collect();
+    let operations = remaining.iter().flat_map(|it| &it.operations);
+    let increments = operations.filter(|it| matches!(it, Operation::Increment { .. }));
+    let counters: BTreeSet<&Value> = increments.map(Operation::key).collect();
     let mut state = state.clone();
     for key in counters {
         state.entry(key.clone()).or_default().counter.get_or_insert(0);

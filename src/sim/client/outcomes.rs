@@ -66,18 +66,10 @@ impl Client {
                     if let Some((call, sequence)) = redis_call.once_request
                         && self.random.u32(0..4) == 0
                     {
-                        let (due_at, key) = (
-                            ExactlyOnceRetry::random_due_time(now, &mut self.random),
-                            begun.key.clone(),
-                        );
-                        let first_reply = applied.value.to_vec();
-                        self.retries.push(ExactlyOnceRetry {
-                            due_at,
-                            key,
-                            call,
-                            sequence,
-                            first_reply,
-                        });
+                        let due_at = ExactlyOnceRetry::random_due_time(now, &mut self.random);
+                        let (key, first_reply) = (begun.key.clone(), applied.value.to_vec());
+                        let retry = ExactlyOnceRetry { due_at, key, call, sequence, first_reply };
+                        self.retries.push(retry);
                     }
                     Completion { ticket, outcome, ..completion }.record(begun, now)
                 }

@@ -128,27 +128,26 @@ impl Bank {
 
     pub(crate) fn handle(
         &mut self,
-        number: u64,
-        client_event: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
+        let at = self.clients.iter().position(|it| it.id == event.client()).expect("it has it");
         let caller = &mut self.clients[at].sender;
-        let Some(reply) = caller.handle(client_event, world, observed) else { return Ok(()) };
+        let Some(reply) = caller.handle(event, world, observed) else { return Ok(()) };
         let (command, began) = caller.command.take().expect("it was answered");
         if matches!(&reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)))
         {
             caller.retry_if_uncertain(command, began, world);
             return Ok(());
         }
-        let Some(event) = self.check_reply(at, &reply) else {
-            let BankClient { expected_reply: expected, acked_writes: counts, .. } =
-                &self.clients[at];
-            let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
+        let Some(counter) = self.check_reply(at, &reply) else {
+            let BankClient { expected_reply, acked_writes, .. } = &self.clients[at];
+            let detail =
+                format!("{command}: {reply:?}, not {expected_reply:?} after {acked_writes:?}");
             return Err(("a transaction across groups has a wrong reply", detail));
         };
-        observed.count(event);
+        observed.count(counter);
         Ok(())
     }
 

@@ -189,11 +189,9 @@ impl RedisClient {
             self.send_garbage(home, world);
         }
         // Sometimes pause only briefly, so that a pipeline arrives while the previous one is executing.
-        let pause = if self.random.u32(..3) == 0 {
-            self.random.u64(..2_000)
-        } else {
-            self.generator.pause_us(workload)
-        };
+        let is_short = self.random.u32(..3) == 0;
+        let pause =
+            if is_short { self.random.u64(..2_000) } else { self.generator.pause_us(workload) };
         self.idle_until = world.now() + Micros(pause + 1);
     }
 

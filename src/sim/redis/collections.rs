@@ -80,15 +80,14 @@ impl CollectionClients {
         self.clients.values_mut().for_each(|client| client.poll(pause_us, world));
     }
 
-    /// Handles an event of client `number`, if it is a collections client.
+    /// Handles an event, if it belongs to a collections client.
     pub(crate) fn handle(
         &mut self,
-        number: u64,
         event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
+        let Some(client) = self.clients.get_mut(&event.client()) else { return Ok(()) };
         let Some(reply) = client.sender.handle(event, world, observed) else { return Ok(()) };
         let (command, began) = client.sender.command.take().expect("it was answered");
         if let Some(key) = queue_key_of(&command) {

@@ -138,13 +138,12 @@ impl Fuzzers {
 
     pub(crate) fn handle(
         &mut self,
-        number: u64,
         event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
         let CommandFuzzer { sender, round, .. } =
-            self.fuzzers.iter_mut().find(|it| it.id == number).expect("it has it");
+            self.fuzzers.iter_mut().find(|it| it.id == event.client()).expect("it has it");
         let Some(reply) = sender.handle(event, world, observed) else { return Ok(()) };
         sender.command = None;
         let round = round.as_mut().expect("a command belongs to a round");

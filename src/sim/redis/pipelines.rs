@@ -117,18 +117,17 @@ impl PipelineChecker {
 
     pub(crate) fn handle(
         &mut self,
-        number: u64,
-        client_event: &ClientEvent,
+        event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
-        let pipeline = self.clients[at].handle(client_event, world, observed);
+        let at = self.clients.iter().position(|it| it.id == event.client()).expect("it has it");
+        let pipeline = self.clients[at].handle(event, world, observed);
         let pipeline = pipeline.filter(|it| world.env.pipelines_unordered_at < it.sent_at);
         let Some(pipeline) = pipeline else { return Ok(()) };
         observed.count("pipeline across slots");
-        if let Some(event) = migration_counter_name(world) {
-            observed.count(event);
+        if let Some(counter) = migration_counter_name(world) {
+            observed.count(counter);
             // Ignore errors in a new cluster: it may still run cluster version 1, which lacks the pipelines' commands.
             let is_ready = world.env.newest_map.layout != Layout::New;
             if is_ready && pipeline.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {

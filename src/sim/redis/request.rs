@@ -2,7 +2,10 @@
 
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
-use sunstar_history::{Answer, Begun, Operation, Place, Status};
+use sunstar_history::Operation::{
+    self, Append, Compare, CompareAndSet, Delete, Get, Increment, Put,
+};
+use sunstar_history::{Answer, Begun, Place, Status};
 use sunstar_wire::resp::{Protocol, Writer};
 
 /// Operations on one slot that are sent, and retried, together.
@@ -113,32 +116,25 @@ pub(super) fn encode_command(arguments: &[&[u8]], out: &mut Vec<u8>) {
 fn encode_operation(prefix: &[&[u8]], Begun { key, operation, .. }: &Begun, out: &mut Vec<u8>) {
     let mut put = |arguments: &[&[u8]]| encode_command(&[prefix, arguments].concat(), out);
     match operation {
-        Operation::Get => put(&[b"GET", key]),
-        Operation::Put { value } | Operation::CompareAndSet { value, .. } => {
-            put(&[b"SET", key, value]);
-        }
-        Operation::Append { value } => put(&[b"APPEND", key, value]),
-        Operation::Delete => put(&[b"DEL", key]),
-        Operation::Increment { delta } => put(&[b"INCRBY", key, delta.to_string().as_bytes()]),
-        Operation::Compare { .. } => unreachable!("Redis has no such command"),
+        Get => put(&[b"GET", key]),
+        Put { value } | CompareAndSet { value, .. } => put(&[b"SET", key, value]),
+        Append { value } => put(&[b"APPEND", key, value]),
+        Delete => put(&[b"DEL", key]),
+        Increment { delta } => put(&[b"INCRBY", key, delta.to_string().as_bytes()]),
+        Compare { .. } => unreachable!("Redis has no such command"),
     }
 }
 
 fn decode_answer(operation: &Operation, reply: &Reply) -> Option<Answer> {
     let (status, number, value) = match (operation, reply) {
-        (Operation::Get, Reply::Bulk(value)) => (Status::Done, 0, Some(value.clone())),
-        (Operation::Get, Reply::Null) | (Operation::Delete, Reply::Integer(0)) => {
-            (Status::NotFound, 0, None)
-        }
-        (Operation::Put { .. } | Operation::CompareAndSet { .. }, Reply::Simple(ok))
-            if ok == "OK" =>
-        {
+        (Get, Reply::Bulk(value)) => (Status::Done, 0, Some(value.clone())),
+        (Get, Reply::Null) | (Delete, Reply::Integer(0)) => (Status::NotFound, 0, None),
+        (Put { .. } | CompareAndSet { .. }, Reply::Simple(ok)) if ok == "OK" => {
             (Status::Done, 0, None)
         }
-        (
-            Operation::Append { .. } | Operation::Increment { .. } | Operation::Delete,
-            Reply::Integer(number),
-        ) => (Status::Done, *number, None),
+        (Append { .. } | Increment { .. } | Delete, Reply::Integer(number)) => {
+            (Status::Done, *number, None)
+        }
         _ => return None,
     };
     Some(Answer { status, number, value, place: Place::default() })

@@ -79,9 +79,8 @@ impl Run<'_, '_> {
         }
         self.check_memory(bytes_max)?;
         let until = self.world.now() + RECOVERY_TIMEOUT;
-        while self.run_requests(&[memory_fill_request(&tags[0], 0..1)], false)?
-            == [MEMORY_FULL_ERROR]
-        {
+        let one_value = [memory_fill_request(&tags[0], 0..1)];
+        while self.run_requests(&one_value, false)? == [MEMORY_FULL_ERROR] {
             if self.world.now() > until {
                 return Err(self
                     .failure("memory that was freed is refused", self.world.describe_replicas()));

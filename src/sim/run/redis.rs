@@ -41,13 +41,13 @@ impl Run<'_, '_> {
         } else if let Some(scripts) = self.script_client.as_mut().filter(|it| it.id == number) {
             scripts.handle(event, world, observed)
         } else if self.bank_workload.has_client(number) {
-            self.bank_workload.handle(number, event, world, observed)
+            self.bank_workload.handle(event, world, observed)
         } else if self.fuzzers.has_client(number) {
-            self.fuzzers.handle(number, event, world, observed)
+            self.fuzzers.handle(event, world, observed)
         } else if self.pipeline_checker.has_client(number) {
-            self.pipeline_checker.handle(number, event, world, observed)
+            self.pipeline_checker.handle(event, world, observed)
         } else {
-            self.collection_clients.handle(number, event, world, observed)
+            self.collection_clients.handle(event, world, observed)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
         // Poll all clients, because one client's reply can start the check of another's cache.
@@ -102,11 +102,10 @@ impl Run<'_, '_> {
     pub(super) fn drain_retrying_clients(&mut self) -> Result<(), Failure> {
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.pending_retried_command().is_some())?;
-        self.pending_retried_command().map_or(Ok(()), |command| {
-            let left: Vec<_> = self.world.reactors().flat_map(Reactor::open_txns).collect();
-            let detail = format!("{command}; holds and decisions: {left:?}");
-            Err(self.failure("a script or a command on a collection gets no reply", detail))
-        })
+        let Some(command) = self.pending_retried_command() else { return Ok(()) };
+        let left: Vec<_> = self.world.reactors().flat_map(Reactor::open_txns).collect();
+        let detail = format!("{command}; holds and decisions: {left:?}");
+        Err(self.failure("a script or a command on a collection gets no reply", detail))
     }
 
     /// Runs the bank-transfer clients with delayed commits as the only fault, because under random faults too few

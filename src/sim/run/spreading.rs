@@ -33,10 +33,8 @@ impl Run<'_, '_> {
         let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
         if map.layout.is_automatic() && self.is_load_on && self.next_load_report_at <= now {
             self.next_load_report_at = now + REPORT_INTERVAL;
-            self.world.send_reports(|it, _| MasterRequest::Report {
-                node: it.node,
-                load: saturated_load(&map),
-            });
+            let load = || saturated_load(&map);
+            self.world.send_reports(|it, _| MasterRequest::Report { node: it.node, load: load() });
         }
     }
 }

@@ -80,8 +80,7 @@ fn zoned_node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState 
         zone: zone_of(process.node),
         flags: PolicyOverrides {
             replace_after_s: Some(1),
-            balances: Some(true),
-            ..PolicyOverrides::default()
+            ..PolicyOverrides::for_new_cluster(true)
         },
         refused: peers.filter(|&node| rejected_disk(process, now, node).is_some()).collect(),
         ..reports::node_report(process, map, now)

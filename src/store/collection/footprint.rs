@@ -108,7 +108,8 @@ mod tests {
     /// Builds a collection of `len` elements with `size`-byte values. For a list, `rank` gives each insertion index.
     fn build_collection(
         kind: Kind,
-        (len, size): (usize, usize),
+        len: usize,
+        size: usize,
         mut rank: impl FnMut(usize) -> usize,
     ) -> Collection<'static> {
         let (mut all, value) = (Collection::new(kind), vec![7; size]);
@@ -144,7 +145,7 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for kind in KINDS {
             for (len, size) in [(5_000, 0), (5_000, 12), (2_000, 100), (300, 700), (99, 5_000)] {
-                let mut all = build_collection(kind, (len, size), |len| len);
+                let mut all = build_collection(kind, len, size, |len| len);
                 let full = percent_of_estimate(&mut all);
                 for rank in (len / 4..len).rev().map(|last| rng.usize(..=last)) {
                     all.remove_range(rank..rank + 1);
@@ -163,7 +164,7 @@ mod tests {
         let ranks: [(&mut dyn FnMut(usize) -> usize, u64); 3] =
             [(&mut |_| 0, 17), (&mut |len| len, 17), (&mut |len| rng.usize(..=len), 20)];
         for (rank, bytes_max) in ranks {
-            let mut list = build_collection(Kind::List, (10_000, 8), rank);
+            let mut list = build_collection(Kind::List, 10_000, 8, rank);
             let (counted, allocated) =
                 (list.memory_cost().actual, list.convert_to_large().items.allocated_bytes());
             assert!(counted.max(allocated) <= bytes_max * 10_000, "{counted}, {allocated}");
@@ -173,7 +174,7 @@ mod tests {
     #[test]
     fn no_removal_raises_the_memory_estimate() {
         for (kind, size) in KINDS.into_iter().zip([60, 3, 9, 0, 3_000]) {
-            let mut all = build_collection(kind, (600, size), |len| len);
+            let mut all = build_collection(kind, 600, size, |len| len);
             all.convert_to_large();
             while !all.is_empty() {
                 let before = all.memory_cost().actual;
@@ -185,9 +186,10 @@ mod tests {
 
     #[test]
     fn the_legacy_estimate_matches_cluster_version_5() {
-        let legacy = |shape| {
+        let legacy = |(len, size)| {
             KINDS.map(|kind| {
-                build_collection(kind, shape, |len| len).convert_to_large().legacy_memory_bytes()
+                let mut all = build_collection(kind, len, size, |len| len);
+                all.convert_to_large().legacy_memory_bytes()
             })
         };
         let expected = [

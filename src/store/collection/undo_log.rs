@@ -78,14 +78,9 @@ impl<C> UndoLog<C> {
         spare: Option<Box<Self>>,
     ) -> Box<Self> {
         let Some(mut log) = spare else {
-            return Box::new(Self {
-                first_step: None,
-                later_steps: Vec::new(),
-                bytes: 0,
-                journal_bytes,
-                saved_items,
-                rules,
-            });
+            let (first_step, later_steps) = (None, Vec::new());
+            let log = Self { first_step, later_steps, bytes: 0, journal_bytes, saved_items, rules };
+            return Box::new(log);
         };
         assert!(log.first_step.is_none(), "a spare trail has steps");
         (log.bytes, log.journal_bytes, log.saved_items, log.rules) =

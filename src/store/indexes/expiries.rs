@@ -76,11 +76,8 @@ impl ExpiryIndex {
     }
 
     /// Undoes [`Self::clear`].
-    pub(crate) fn restore(
-        &mut self,
-        slot: Slot,
-        SlotExpiries { earliest, expiring_keys }: SlotExpiries,
-    ) {
+    pub(crate) fn restore(&mut self, slot: Slot, saved: SlotExpiries) {
+        let SlotExpiries { earliest, expiring_keys } = saved;
         assert!(!self.has_deadline_in(slot), "slot {slot} is empty");
         if earliest != 0 {
             self.set_first_deadline(slot, earliest);

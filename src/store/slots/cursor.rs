@@ -117,10 +117,8 @@ impl KeyCursor<'_> {
 
     /// Sets the key's string value and expiry. Takes constant time unless the string is short.
     pub fn put_long_string(&mut self, string: LongString, expiry: u64) {
-        self.put_long_with_meta(
-            string,
-            KeyMeta { version: self.tables.log_context.version, expiry },
-        );
+        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
+        self.put_long_with_meta(string, meta);
     }
 
     #[inline(never)]
@@ -152,10 +150,8 @@ impl KeyCursor<'_> {
 
     /// Sets the key to a collection. An empty one removes it.
     pub fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
-        self.store_collection(
-            collection,
-            KeyMeta { version: self.tables.log_context.version, expiry },
-        );
+        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
+        self.store_collection(collection, meta);
     }
 
     fn store_collection(&mut self, collection: Collection<'_>, meta: KeyMeta) {
@@ -514,7 +510,7 @@ impl KeyCursor<'_> {
         let table = self.tables.table_mut(self.slot);
         let (entry, sums) = table.entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
-        sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
+        sums.replace(old_cost.bytes, cost.bytes, old_hash, hash);
         table.update_deadline(position, self.hash, old.earliest(), new.earliest());
         self.notify_change(false);
         self.tables.memory_bytes = self.tables.memory_bytes - old_cost.bytes + cost.bytes;

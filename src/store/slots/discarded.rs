@@ -86,11 +86,8 @@ impl DiscardedTables {
                 break;
             }
         }
-        let has_nodes = self
-            .inherited_free_queues
-            .iter()
-            .chain([&self.lazy_free_queue])
-            .any(|it| it.free(keys_max));
+        let mut queues = self.inherited_free_queues.iter().chain([&self.lazy_free_queue]);
+        let has_nodes = queues.any(|it| it.free(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 

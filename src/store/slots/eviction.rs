@@ -260,17 +260,15 @@ impl SlotTables {
             tracker.slot_weights[tracker.slot_weights.partition_point(|&(end, _)| end <= drawn)];
         let is_evictable =
             |entry: &Entry| !entry.is_record() && (!is_volatile || entry.expiry() != 0);
-        let found = self
-            .table(slot)
-            .filter(|table| table.len() > 0 && self.serves_slot(slot))
-            .and_then(|table| {
-                let at = |position| {
-                    Some((slot, position, table.entry(position).filter(|it| is_evictable(it))?))
-                };
-                let tried = (0..RANDOM_PICK_TRIES)
-                    .find_map(|_| at(tracker.next_random() as usize % table.len()));
-                tried.or_else(|| at(table.random_expiring_entry(tracker.next_random())?))
-            });
+        let table = self.table(slot).filter(|table| table.len() > 0 && self.serves_slot(slot));
+        let found = table.and_then(|table| {
+            let at = |position| {
+                Some((slot, position, table.entry(position).filter(|it| is_evictable(it))?))
+            };
+            let tried = (0..RANDOM_PICK_TRIES)
+                .find_map(|_| at(tracker.next_random() as usize % table.len()));
+            tried.or_else(|| at(table.random_expiring_entry(tracker.next_random())?))
+        });
         // Finding no key suggests that the per-slot sampling weights are stale, so refresh them sooner.
         tracker.samples_left =
             tracker.samples_left.saturating_sub(if found.is_some() { 1 } else { 8 });

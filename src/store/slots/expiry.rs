@@ -118,11 +118,8 @@ impl SlotTables {
             let first = self.first_to_expire().filter(|&(due, ..)| due <= self.log_context.now_ms);
             let Some((_, slot, row)) = first else { return };
             let row = row.or_else(|| self.table(slot)?.first_expiry()).expect("it has a first one");
-            let fields = self.remove_by_expiry_key(
-                slot,
-                row,
-                keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY),
-            );
+            let fields_max = keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY);
+            let fields = self.remove_by_expiry_key(slot, row, fields_max);
             keys_max -= fields.div_ceil(FIELDS_PER_BUDGET_KEY).max(1);
         }
     }

@@ -49,10 +49,8 @@ impl SlotTables {
     }
 
     /// Undoes all changes since the savepoint. The journal stays open.
-    pub fn roll_back(
-        &mut self,
-        Savepoint { saved_totals, record_count, journal_bytes }: Savepoint,
-    ) {
+    pub fn roll_back(&mut self, savepoint: Savepoint) {
+        let Savepoint { saved_totals, record_count, journal_bytes } = savepoint;
         let mut later = self.journal.records.split_off(record_count);
         self.undo_records(&mut later, &saved_totals);
         self.journal.forget_saved_entries();
@@ -126,21 +124,15 @@ impl SlotTables {
             }
             UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
-                self.breakdown.update_slot(
-                    slot,
-                    BytesByCategory::of(&entry),
-                    BytesByCategory::default(),
-                );
+                let breakdown = BytesByCategory::of(&entry);
+                self.breakdown.update_slot(slot, breakdown, BytesByCategory::default());
                 self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
                 self.index_ttl(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
             }
             UndoOp::Removed(entry) => {
                 let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
-                self.breakdown.update_slot(
-                    slot,
-                    BytesByCategory::default(),
-                    BytesByCategory::of(&entry),
-                );
+                let breakdown = BytesByCategory::of(&entry);
+                self.breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
                 self.table_mut(slot).undo_remove(position, entry);
                 self.index_ttl(slot, is_record, [Deadlines::default(), deadlines]);

@@ -58,11 +58,8 @@ mod tests {
     #[test]
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
-            let MemoryCost { actual, legacy } = entry_cost(&Entry::new(
-                Name::of_key(&[1; 16]),
-                value,
-                KeyMeta { version: 1, expiry },
-            ));
+            let entry = Entry::new(Name::of_key(&[1; 16]), value, KeyMeta { version: 1, expiry });
+            let MemoryCost { actual, legacy } = entry_cost(&entry);
             [actual, legacy]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);

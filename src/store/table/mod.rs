@@ -397,9 +397,14 @@ impl Table {
 impl TableTotals {
     /// Replaces an entry's old size and hash with its new ones.
     #[inline]
-    pub(crate) fn replace(&mut self, (old, new): (MemoryCost, MemoryCost), hashes: (u64, u64)) {
+    pub(crate) fn replace(&mut self, old: MemoryCost, new: MemoryCost, old_hash: u64, hash: u64) {
         self.bytes = self.bytes - old + new;
-        self.content_hash = self.content_hash.wrapping_sub(hashes.0).wrapping_add(hashes.1);
+        self.replace_hash(old_hash, hash);
+    }
+
+    #[inline]
+    pub(crate) const fn replace_hash(&mut self, old: u64, new: u64) {
+        self.content_hash = self.content_hash.wrapping_sub(old).wrapping_add(new);
     }
 }
 

@@ -368,17 +368,8 @@ mod tests {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
         let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
-        let (is_last, is_final) = (false, true);
-        PieceHeader {
-            slot,
-            is_last,
-            is_final,
-            import_id,
-            sequence: 3,
-            old_hash,
-            new_hash,
-            slot_time,
-        }
+        let (is_last, is_final, sequence) = (false, true, 3);
+        PieceHeader { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time }
     }
 
     const PERSISTENT_META: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };

@@ -200,7 +200,7 @@ impl SlotContent {
         let before = found.map_or(0, |_| entry.content_hash());
         let old = entry.deadlines().earliest();
         write(entry);
-        sums.replace(Default::default(), (before, entry.content_hash()));
+        sums.replace_hash(before, entry.content_hash());
         let new = entry.deadlines().earliest();
         self.table.update_deadline(position, name.hash(), old, new);
     }
@@ -208,7 +208,7 @@ impl SlotContent {
     fn remove(&mut self, name: Name<'_>) {
         let Some(position) = self.table.find(name.hash(), name) else { return };
         let (entry, sums) = self.table.entry_mut(position);
-        sums.replace(Default::default(), (entry.content_hash(), 0));
+        sums.replace_hash(entry.content_hash(), 0);
         self.table.remove(position);
     }
 }

@@ -298,11 +298,8 @@ impl Branch {
         let (orders, counts) = (self.sort_keys, self.item_counts);
         self.sort_keys[first..].fill(u64::MAX);
         self.children.drain(first..).zip(first..FANOUT).map(move |((name, node), at)| {
-            DetachedChild {
-                separator: Separator { sort_key: orders[at], name },
-                item_count: counts[at],
-                node,
-            }
+            let separator = Separator { sort_key: orders[at], name };
+            DetachedChild { separator, item_count: counts[at], node }
         })
     }
 }

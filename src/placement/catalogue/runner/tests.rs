@@ -133,11 +133,8 @@ impl World {
             return Ok(());
         }
         let doubts_directory = self.has_faults && self.rng.bool();
-        let tasks = NodeTasks {
-            back_up: takes.then(String::new),
-            doubts_directory,
-            ..NodeTasks::default()
-        };
+        let back_up = takes.then(String::new);
+        let tasks = NodeTasks { back_up, doubts_directory, ..NodeTasks::default() };
         let result = self.run_tasks(node, &tasks);
         self.busy_nodes.remove(&node);
         result

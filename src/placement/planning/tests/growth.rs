@@ -33,12 +33,7 @@ impl World {
 
     /// Submits an operator's command. If it is accepted, applies it and checks the result.
     fn submit(&mut self, command: Command) -> Result<(), SafetyViolation> {
-        self.request(&OperatorRequest {
-            command,
-            time: self.now(),
-            is_forced: false,
-            new_node_memory: None,
-        })
+        self.request(&plain_request(command, self.now()))
     }
 
     fn request(&mut self, request: &OperatorRequest) -> Result<(), SafetyViolation> {
@@ -78,13 +73,8 @@ impl World {
             (Command::AddNodeIn(node_info(id), zone.to_owned()), mebibytes << 20);
         self.start(id, zone);
         self.report(id).memory = memory;
-        let request = OperatorRequest {
-            command,
-            time: self.now(),
-            is_forced: false,
-            new_node_memory: Some(memory),
-        };
-        let result = self.request(&request);
+        let request = plain_request(command, self.now());
+        let result = self.request(&OperatorRequest { new_node_memory: Some(memory), ..request });
         self.reports.retain(|node, _| self.master.latest().node(*node).is_some());
         result
     }
@@ -121,6 +111,10 @@ impl World {
     }
 }
 
+fn plain_request(command: Command, time: Time) -> OperatorRequest {
+    OperatorRequest { command, time, is_forced: false, new_node_memory: None }
+}
+
 fn set_replicas(count: u8) -> Command {
     let settings = PolicyOverrides { replicas: Some(count), ..PolicyOverrides::default() };
     Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
@@ -139,10 +133,8 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
         assert_eq!((world.converge(), world.owner_count()), (vec![], 1), "{founders} founders");
         assert_eq!(world.map().groups[0].preferred_leader, leader);
         let message = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
-        assert!(
-            message.contains("over half of its memory") && message.ends_with("uses 50%."),
-            "{message}"
-        );
+        assert!(message.contains("over half of its memory"), "{message}");
+        assert!(message.ends_with("uses 50%."), "{message}");
 
         world.fill_percent = 210;
         world.run(4);
@@ -180,11 +172,8 @@ fn a_small_node_moves_its_whole_replica_to_a_large_spare() {
 fn a_just_emptied_node_takes_slots_from_full_nodes() {
     let mut world = World::with_gathered_slots(&[1_280, 1_280, 1_280, 1_920], 0);
     world.run(20);
-    assert!(
-        world.bytes_by_node().len() == 4 && world.fullest_node_percent() < 62,
-        "{:?}",
-        world.bytes_by_node()
-    );
+    let held = world.bytes_by_node();
+    assert!(held.len() == 4 && world.fullest_node_percent() < 62, "{held:?}");
 }
 
 #[test]
@@ -234,19 +223,11 @@ fn an_oversized_change_is_rejected_unless_forced() {
         assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
         _ = world.submit(Command::Arrange(Layout::Pinned));
         assert!(world.owner_count() > 1, "no group has room for all keys");
-        assert!(matches!(
-            world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5))),
-            Err(SafetyViolation::TooFull { .. })
-        ));
-        let command = set_replicas(5);
-        world
-            .request(&OperatorRequest {
-                command,
-                time: Time(0),
-                is_forced: true,
-                new_node_memory: None,
-            })
-            .unwrap();
+        let result =
+            world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5)));
+        assert!(matches!(result, Err(SafetyViolation::TooFull { .. })));
+        let request = plain_request(set_replicas(5), Time(0));
+        world.request(&OperatorRequest { is_forced: true, ..request }).unwrap();
         assert_eq!(world.fullest_node_percent(), 102);
     }
 }
@@ -391,23 +372,15 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
     assert!(matches!(world.submit(command.clone()), Err(SafetyViolation::UnknownSize(_))));
-    world
-        .request(&OperatorRequest {
-            command,
-            time: world.now(),
-            is_forced: true,
-            new_node_memory: None,
-        })
-        .unwrap();
+    let request = plain_request(command, world.now());
+    world.request(&OperatorRequest { is_forced: true, ..request }).unwrap();
     assert_eq!(world.owner_count(), 1);
 }
 
 #[test]
 fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
     let (mut world, quorumless) = world_with_dead_spares();
-    world
-        .set_policy(PolicyOverrides { replace_after_s: Some(1), ..PolicyOverrides::default() })
-        .unwrap();
+    world.set_replace_after(1);
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
     for command in world.master.successors(&quorumless, &up) {
@@ -459,16 +432,12 @@ fn a_loading_group_does_not_count_as_empty() {
     world.unreported_groups.insert(GroupId(1));
     world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
-    let command = Command::Drain(NodeId(1));
-    let request =
-        OperatorRequest { command, time: Time(0), is_forced: false, new_node_memory: None };
+    let request = plain_request(Command::Drain(NodeId(1)), Time(0));
     let (master, converged_groups) = (&world.master, &BTreeSet::new());
     let view = MasterView { master, version: world.version, leader: NodeId(1), converged_groups };
     let now = world.now();
-    assert_eq!(
-        world.supervisor.admit_request(now, view, &BTreeSet::new(), &request),
-        AdmissionVerdict::Deferred
-    );
+    let verdict = world.supervisor.admit_request(now, view, &BTreeSet::new(), &request);
+    assert_eq!(verdict, AdmissionVerdict::Deferred);
     world.reports.values_mut().for_each(|state| state.partial.clear());
     assert!(matches!(world.request(&request), Err(SafetyViolation::TooFull { .. })));
 }
@@ -532,9 +501,7 @@ fn random_changes_stay_safe_and_converge() {
         if random.bool() {
             world.slot_usage = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
         }
-        world
-            .set_policy(PolicyOverrides { replace_after_s: Some(10), ..PolicyOverrides::default() })
-            .unwrap();
+        world.set_replace_after(10);
         fill_to_percent(&mut world, random.u64(10..=90));
         for _ in 0..16 {
             match apply_random_event(&mut world, &mut random, zones) {

@@ -2,6 +2,8 @@
 
 use fastrand::Rng;
 
+use self::BankOperation::Transfer;
+use self::CommandEncoding::{Native, RedisCall, Script};
 use super::BANK_CLIENTS;
 
 /// The branches of the bank-transfer workload. Each is one slot that holds an account, a list and a set.
@@ -138,19 +140,14 @@ impl RoundKind {
     /// Picks the next operation for the client with index `at`.
     pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> BankOperation {
         let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
-        let script = |omits_once| CommandEncoding::Script(from, omits_once);
-        let mode =
-            [CommandEncoding::Native, CommandEncoding::RedisCall, script(false), script(true)][to];
+        let script = |omits_once| Script(from, omits_once);
+        let mode = [Native, RedisCall, script(false), script(true)][to];
         match (self, random.u8(..24)) {
             (Self::Transfers, 0..2) => BankOperation::Audit,
             (Self::Transfers, 2..7) => BankOperation::ReadAccounts,
-            (Self::Transfers, 7..11) => BankOperation::Transfer(TRANSFER_SCRIPT, "money", from, to),
-            (Self::Transfers, 11..15) => {
-                BankOperation::Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to)
-            }
-            (Self::Transfers, 15..19) => {
-                BankOperation::Transfer(MOVE_MEMBER_SCRIPT, "set", from, to)
-            }
+            (Self::Transfers, 7..11) => Transfer(TRANSFER_SCRIPT, "money", from, to),
+            (Self::Transfers, 11..15) => Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to),
+            (Self::Transfers, 15..19) => Transfer(MOVE_MEMBER_SCRIPT, "set", from, to),
             (Self::Transfers, 19..21) => BankOperation::MoveListElement(from, to),
             // This whole-keyspace script briefly blocks all other work, so it is rare.
             (Self::Transfers, 21) if may_use_all => BankOperation::RewriteMarkerKeys,
@@ -168,10 +165,7 @@ impl RoundKind {
 impl BankOperation {
     /// Whether the operation omits the exactly-once wrapper `ONCE`. A duplicated counter increment only leaves a gap.
     pub(super) const fn skips_exactly_once(self) -> bool {
-        matches!(
-            self,
-            Self::IncrementCounter(CommandEncoding::Native | CommandEncoding::Script(_, true))
-        )
+        matches!(self, Self::IncrementCounter(Native | Script(_, true)))
     }
 }
 
@@ -206,7 +200,7 @@ impl KeyPrefixes {
                     everywhere("money").chain((0..BANK_CLIENTS).map(|at| self.txn_counter_key(at)));
                 format!("MGET {}", keys.collect::<Vec<_>>().join(" "))
             }
-            BankOperation::Transfer(source, kind, from, to) => {
+            Transfer(source, kind, from, to) => {
                 script_command("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
             }
             BankOperation::MoveListElement(from, to) => {
@@ -219,17 +213,15 @@ impl KeyPrefixes {
             BankOperation::SingleSlotWrite => {
                 format!("INCR {}", self.key(at, &format!("beside{at}")))
             }
-            BankOperation::IncrementCounter(
-                CommandEncoding::Native | CommandEncoding::RedisCall,
-            ) => format!("INCR {tickets}"),
-            BankOperation::IncrementCounter(CommandEncoding::Script(place, _)) => {
+            BankOperation::IncrementCounter(Native | RedisCall) => format!("INCR {tickets}"),
+            BankOperation::IncrementCounter(Script(place, _)) => {
                 script_command("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
-            BankOperation::ReadCounter(CommandEncoding::Native) => format!("GET {tickets}"),
-            BankOperation::ReadCounter(CommandEncoding::RedisCall) => {
+            BankOperation::ReadCounter(Native) => format!("GET {tickets}"),
+            BankOperation::ReadCounter(RedisCall) => {
                 script_command("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
-            BankOperation::ReadCounter(CommandEncoding::Script(place, _)) => {
+            BankOperation::ReadCounter(Script(place, _)) => {
                 let keys = [self.key(place, "stubs"), tickets];
                 script_command("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }

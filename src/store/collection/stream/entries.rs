@@ -93,10 +93,8 @@ impl Collection<'_> {
     }
 
     /// Adds or replaces a stream's header.
-    pub fn set_header(
-        &mut self,
-        StreamHeader { last_id, max_deleted_id, removed_count }: StreamHeader,
-    ) {
+    pub fn set_header(&mut self, header: StreamHeader) {
+        let StreamHeader { last_id, max_deleted_id, removed_count } = header;
         let mut bytes = [0; LONG_HEADER_BYTES];
         bytes[..SHORT_HEADER_BYTES]
             .copy_from_slice([last_id.to_bytes(), max_deleted_id.to_bytes()].as_flattened());
@@ -124,10 +122,8 @@ impl Collection<'_> {
     /// Returns the entry at `rank`, which must be the rank of an entry.
     pub fn entry_at(&self, rank: usize) -> StreamEntry<'_> {
         self.charge_lookup_cost(&[]);
-        decode_entry(
-            &mut FieldNameResolver::new(self),
-            self.tree().expect("it has entries").at(rank),
-        )
+        let mut names = FieldNameResolver::new(self);
+        decode_entry(&mut names, self.tree().expect("it has entries").at(rank))
     }
 
     /// Returns the stream entries in a range of positions, in descending order if `reverse` is set.

@@ -191,18 +191,10 @@ impl StreamGroup {
     }
 
     pub(super) fn decode(value: &[u8]) -> Self {
-        let [
-            number,
-            ms,
-            sequence,
-            read,
-            last_consumer_id,
-            delivery_serial,
-            table_layout,
-            inserted_rows,
-        ] = decode_varints(value);
+        let [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows] =
+            decode_varints(value);
         let (last_id, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
-        let table_layout = match table_layout {
+        let table_layout = match layout {
             0 => TableLayout::NoTimeIndex,
             1 => TableLayout::SortedByTime,
             _ => TableLayout::TimeSearchable,

@@ -219,10 +219,8 @@ impl StreamGroup {
     }
 
     fn id_table(&self) -> RowTable<2, 6> {
-        let ages = OldestRowIndex {
-            section: self.section(Tag::OldestPendingIndex),
-            row_age: delivery_age,
-        };
+        let section = self.section(Tag::OldestPendingIndex);
+        let ages = OldestRowIndex { section, row_age: delivery_age };
         let age_summary = self.is_time_searchable().then_some(ages);
         RowTable { section: self.section(Tag::PendingById), age_summary }
     }
