@@ -309,13 +309,10 @@ impl<'a> StepCall<'a> {
             (Step::Prepare, [body, last @ ..]) => {
                 Self::Prepare(header, body, CoveredSlots::read(last))
             }
-            (Step::Commit, [written, commit_calls, body, last @ ..]) => Self::Commit {
-                header,
-                written,
-                commit_calls,
-                body,
-                extent: CoveredSlots::read(last),
-            },
+            (Step::Commit, [written, commit_calls, body, last @ ..]) => {
+                let extent = CoveredSlots::read(last);
+                Self::Commit { header, written, commit_calls, body, extent }
+            }
             (Step::Run, []) => Self::CommitPrepared(header.transaction),
             (Step::Drop, []) => Self::Abort(header.transaction),
             (Step::Resolve, []) => Self::ResolveDecision(header.transaction),
@@ -354,22 +351,16 @@ impl<'a> LockCall<'a> {
             (LockOp::Enqueue, [ticket, keys]) => Self::QueueCommands(to_u64(ticket)?, keys),
             (LockOp::QueueForLock, [ticket, keys]) => Self::QueueForLock(to_u64(ticket)?, keys),
             (LockOp::LeaveQueue, [ticket]) => Self::LeaveQueue(to_u64(ticket)?),
-            (LockOp::Lock, [nonce, ticket, keys, repeated_keys]) => Self::Acquire {
-                nonce: to_u64(nonce)?,
-                queue_ticket: to_u64(ticket)?,
-                keys,
-                repeated_keys,
-            },
+            (LockOp::Lock, [nonce, ticket, keys, repeated_keys]) => {
+                let (nonce, queue_ticket) = (to_u64(nonce)?, to_u64(ticket)?);
+                Self::Acquire { nonce, queue_ticket, keys, repeated_keys }
+            }
             (LockOp::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
                 Self::WaitForOnceResult { id, remaining_ms: to_u64(left_ms)?, token, sequence }
             }
             (LockOp::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
-                Self::WaitForKeys {
-                    id,
-                    waiting_since: to_u64(since)?,
-                    remaining_ms: to_u64(left_ms)?,
-                    command,
-                }
+                let (waiting_since, remaining_ms) = (to_u64(since)?, to_u64(left_ms)?);
+                Self::WaitForKeys { id, waiting_since, remaining_ms, command }
             }
             (LockOp::Unwatch, [id]) => Self::CancelWait(id),
             _ => return None,

@@ -263,10 +263,7 @@ impl MemoryBudget {
     fn check_size(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), OutOfMemory> {
         let bytes = tables + self.overhead_bytes;
         let fits = tables <= self.baseline_bytes || bytes <= self.bytes_max.saturating_add(extra);
-        if fits {
-            Ok(())
-        } else {
-            Err(OutOfMemory::StateSizeLimit(RequiredMemory { bytes, is_size_known }))
-        }
+        let required = RequiredMemory { bytes, is_size_known };
+        if fits { Ok(()) } else { Err(OutOfMemory::StateSizeLimit(required)) }
     }
 }

@@ -7,7 +7,7 @@ use sunstar_commands::{Access, Command, Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::envelope::CallArgs;
 
-use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, static_error};
+use super::failure::{NOT_AN_INTEGER, Outcome, SYNTAX, static_error};
 use super::number;
 
 pub(crate) const NO_KEYS_ERROR: &str = "ERR numkeys should be greater than 0";
@@ -63,12 +63,9 @@ pub(crate) enum CollectionEnd {
 
 impl CollectionEnd {
     /// Parses `word` as one of the two keywords for the first and the last end, such as `LEFT` and `RIGHT`.
-    pub(crate) fn parse(word: &[u8], [first, last]: [&str; 2]) -> Result<Self, Failure> {
-        if is_arg(word, first) || is_arg(word, last) {
-            Ok(Self::from_is_last(is_arg(word, last)))
-        } else {
-            Err(SYNTAX)
-        }
+    pub(crate) fn parse(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Self> {
+        let is_last = is_arg(word, last);
+        if is_last || is_arg(word, first) { Ok(Self::from_is_last(is_last)) } else { Err(SYNTAX) }
     }
 
     pub(crate) const fn from_is_last(is_last: bool) -> Self {
@@ -88,12 +85,12 @@ pub(crate) fn is_arg(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }
 
-pub(crate) fn parse_int(text: &[u8]) -> Result<i64, Failure> {
+pub(crate) fn parse_int(text: &[u8]) -> Outcome<i64> {
     number::to_i64(text).ok_or(NOT_AN_INTEGER)
 }
 
 /// Parses an integer into its magnitude and whether it is negative.
-pub(crate) fn parse_signed(text: &[u8]) -> Result<(usize, bool), Failure> {
+pub(crate) fn parse_signed(text: &[u8]) -> Outcome<(usize, bool)> {
     match parse_int(text)? {
         i64::MIN => Err(static_error(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -106,7 +103,7 @@ pub(crate) fn abs_usize(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
-pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<usize, Failure> {
+pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Outcome<usize> {
     number::to_i64(text).filter(|&number| number >= least).map(abs_usize).ok_or(static_error(error))
 }
 
@@ -118,7 +115,7 @@ pub(crate) fn split_exec_args(words: CallArgs<'_>) -> Option<(&[[&[u8]; 2]], Cal
     Some((watched.as_chunks().0, queued))
 }
 
-pub(crate) fn parse_pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
+pub(crate) fn parse_pop_count(words: &[&[u8]]) -> Outcome<Option<usize>> {
     match words {
         [] => Ok(None),
         [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
@@ -131,7 +128,7 @@ pub(crate) fn is_no_values_option(
     word: &[u8],
     scanned: Option<Kind>,
     rules: Rules,
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     let (kind, error) = match word {
         _ if !rules.has_newer_options() => return Ok(false),
         _ if is_arg(word, "NOVALUES") => {
@@ -146,7 +143,7 @@ pub(crate) fn is_no_values_option(
 }
 
 /// Converts inclusive start and stop indexes to a range of ranks. Negative indexes count from the end.
-pub(crate) fn indexes_to_ranks((start, stop): (i64, i64), len: usize) -> Range<usize> {
+pub(crate) fn indexes_to_ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
     let start = if start < 0 { len.saturating_sub(abs_usize(start)) } else { abs_usize(start) };
     let end =
         if stop < 0 { (len + 1).saturating_sub(abs_usize(stop)) } else { abs_usize(stop) + 1 };

@@ -10,7 +10,7 @@
 
 use sunstar_meter as meter;
 
-use super::failure::{Failure, limit_error};
+use super::failure::{Failure, Outcome, limit_error};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::work;
@@ -19,8 +19,8 @@ use super::work;
 pub(crate) fn run_atomically(
     space: &mut Keyspace<'_>,
     reply: &mut Reply,
-    call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Outcome,
+) -> Outcome {
     space.tables_mut().begin_journal();
     let served = space.state().wakeups.len();
     let mut outcome = call(space, reply);
@@ -44,7 +44,7 @@ pub(crate) fn run_atomically(
 }
 
 /// Checks the work, reply and memory limits between the commands of a transaction or script.
-pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
     check_work_and_reply(space, reply_bytes)?;
     if space.adds_data {
         space.budget.check_data_mid_call(space.tables())?;
@@ -53,25 +53,19 @@ pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Res
 }
 
 /// Like [`check_call_limits`], after a command that has added to the call's reply.
-pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
+pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Outcome {
     check_call_limits(space, reply.len())?;
     if space.chunk_owner.is_some() { reply.check_size() } else { Ok(()) }
 }
 
-pub(crate) fn check_work_and_reply(
-    space: &Keyspace<'_>,
-    reply_bytes: usize,
-) -> Result<(), Failure> {
+pub(crate) fn check_work_and_reply(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
     if meter::is_over_limit() {
         return Err(work::work_limit_error());
     }
     // A reply that cannot be chunked must fit one frame, including its header.
     let head = if space.chunk_owner.is_some() { space.reply_header_len } else { 0 };
-    if reply_bytes.saturating_sub(head) > space.reply_bytes_max() {
-        Err(reply_too_long(space))
-    } else {
-        Ok(())
-    }
+    let body_bytes = reply_bytes.saturating_sub(head);
+    if body_bytes > space.reply_bytes_max() { Err(reply_too_long(space)) } else { Ok(()) }
 }
 
 #[cold]

@@ -7,8 +7,8 @@ use sunstar_base::signal;
 use super::wait::WaitCondition;
 use crate::api::memory_budget::OutOfMemory;
 
-/// Whether a command has succeeded. Its reply is written separately.
-pub(crate) type Outcome = Result<(), Failure>;
+/// The result of a command, or of one of its steps. The command's reply is written separately.
+pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 /// The error of a command that had no effect. Callers match on the variant, never on the text.
 #[derive(Clone, Debug)]

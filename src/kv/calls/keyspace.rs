@@ -286,10 +286,8 @@ impl<'a> Keyspace<'a> {
 
     /// Returns whether the call has a lock conflict for which it can join the lock queue.
     pub(crate) fn may_queue_for_lock(&self) -> bool {
-        self.key_usage
-            .lock_conflict
-            .get()
-            .is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
+        let conflict = self.key_usage.lock_conflict.get();
+        conflict.is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
 
     /// Makes the slot of `key` the current slot.
@@ -327,11 +325,8 @@ impl<'a> Keyspace<'a> {
     /// Refuses a string or an element of `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_value_length(&self, length: usize) -> Outcome {
-        if length > self.tables().context().value_len_max() {
-            Err(Failure::TooLarge)
-        } else {
-            Ok(())
-        }
+        let length_max = self.tables().context().value_len_max();
+        if length > length_max { Err(Failure::TooLarge) } else { Ok(()) }
     }
 
     /// Refuses to extend a string to `length` bytes, if that is too long.
@@ -378,10 +373,9 @@ impl<'a> Keyspace<'a> {
     /// Returns a random number below `end`. In a log entry it is derived from the call's log position.
     pub(crate) fn random_below(&self, end: usize) -> usize {
         meter::charge(40);
-        let draws = if let StateAccess::Read(state) = self.state_access {
-            &state.random_draw_count
-        } else {
-            &self.random_draw_count
+        let draws = match self.state_access {
+            StateAccess::Read(state) => &state.random_draw_count,
+            StateAccess::Write(_) => &self.random_draw_count,
         };
         let Position { index, position } = self.log_origin.log_position;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
@@ -437,7 +431,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns a key's string. Fails if the key holds another type.
-    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<StrRef<'_>>, Failure> {
+    pub(crate) fn value(&self, key: &[u8]) -> Outcome<Option<StrRef<'_>>> {
         entry_as_string(self.entry(key))
     }
 
@@ -454,21 +448,17 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns a key's string, and counts a keyspace hit or miss like [`Self::look_up`].
-    pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<StrRef<'_>>, Failure> {
+    pub(crate) fn look_up_value(&self, key: &[u8]) -> Outcome<Option<StrRef<'_>>> {
         entry_as_string(self.look_up(key))
     }
 
     /// Returns a key's collection; an empty one if the key is not there.
-    pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
+    pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Outcome<Collection<'_>> {
         self.entry_as_collection(key, self.entry(key), kind, None)
     }
 
     /// Returns a key's collection, and counts a keyspace hit or miss like [`Self::look_up`].
-    pub(crate) fn look_up_collection(
-        &self,
-        key: &[u8],
-        kind: Kind,
-    ) -> Result<Collection<'_>, Failure> {
+    pub(crate) fn look_up_collection(&self, key: &[u8], kind: Kind) -> Outcome<Collection<'_>> {
         self.entry_as_collection(key, self.look_up(key), kind, None)
     }
 
@@ -478,7 +468,7 @@ impl<'a> Keyspace<'a> {
         key: &[u8],
         kind: Kind,
         names: &[&[u8]],
-    ) -> Result<Collection<'_>, Failure> {
+    ) -> Outcome<Collection<'_>> {
         self.entry_as_collection(key, self.look_up(key), kind, Some(names))
     }
 
@@ -488,7 +478,7 @@ impl<'a> Keyspace<'a> {
         entry: Option<&'e Entry>,
         kind: Kind,
         names: Option<&[&[u8]]>,
-    ) -> Result<Collection<'e>, Failure> {
+    ) -> Outcome<Collection<'e>> {
         let Some(entry) = entry else { return Ok(Collection::new(kind)) };
         let current =
             entry.collection().filter(|current| current.kind() == kind).ok_or(WRONG_TYPE)?;
@@ -521,7 +511,7 @@ impl<'a> Keyspace<'a> {
         key: &[u8],
         kind: Kind,
         edit: impl FnOnce(&mut Collection<'_>) -> T,
-    ) -> Result<T, Failure> {
+    ) -> Outcome<T> {
         let mut cursor = self.key_cursor(key);
         let current = cursor.entry().map(Entry::kind);
         if current.is_some_and(|current| current != Some(kind)) {
@@ -562,7 +552,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns the length of a key's string, or 0 if the key does not exist.
-    pub(crate) fn string_len(&self, key: &[u8]) -> Result<usize, Failure> {
+    pub(crate) fn string_len(&self, key: &[u8]) -> Outcome<usize> {
         Ok(self.value(key)?.map_or(0, StrRef::len))
     }
 
@@ -736,6 +726,6 @@ impl<'a> Keyspace<'a> {
     }
 }
 
-fn entry_as_string(entry: Option<&Entry>) -> Result<Option<StrRef<'_>>, Failure> {
+fn entry_as_string(entry: Option<&Entry>) -> Outcome<Option<StrRef<'_>>> {
     entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
 }

@@ -175,11 +175,8 @@ impl Keyspace<'_> {
         let (free_bytes, oom) =
             (free_bytes.max(UNCOUNTED_WORKING_BYTES), self.budget.out_of_memory_error());
         let bound = bound.capped_at(free_bytes, oom);
-        if may_be_long && self.unpacking_raises_limits() {
-            bound.growable_up_to(free_bytes, oom)
-        } else {
-            bound
-        }
+        let may_grow = may_be_long && self.unpacking_raises_limits();
+        if may_grow { bound.growable_up_to(free_bytes, oom) } else { bound }
     }
 }
 

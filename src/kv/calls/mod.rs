@@ -25,4 +25,5 @@ pub(crate) mod work;
 
 pub(crate) use self::arguments::Args;
 pub(crate) use self::failure::Outcome;
-pub(crate) use self::keyspace::Handler;
+pub(crate) use self::keyspace::{Handler, Keyspace};
+pub(crate) use self::reply::Reply;

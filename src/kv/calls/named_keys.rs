@@ -43,9 +43,8 @@ pub(crate) fn collect_command_locks(mut all: CallArgs<'_>, locks: &mut Vec<KeyLo
             return false;
         };
         let mode = LockMode::new(command.is_read());
-        locks.extend(
-            Args { command, all }.keys().map(|key| KeyLock::of_key(Location::of_key(key), mode)),
-        );
+        let keys = Args { command, all }.keys();
+        locks.extend(keys.map(|key| KeyLock::of_key(Location::of_key(key), mode)));
         match command.id {
             Id::CALL_ONCE => all = strip_once_envelope(all),
             id => return id.is_keyed() && !matches!(id, Id::SORT | Id::SORT_RO),

@@ -15,7 +15,7 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 use sunstar_txn::{Keepers, SlotRanges};
 
-use super::failure::{Failure, limit_error, static_limit};
+use super::failure::{Outcome, limit_error, static_limit};
 use super::legacy::ReplyPredictions;
 
 /// The first byte of a prepared reply whose request exceeded a limit. The error message follows.
@@ -88,11 +88,8 @@ impl RemoteCalls {
         {
             end += size_of::<u32>() + slot_replies.len();
             let slot = take_slot(&mut slot_replies)?;
-            let calls = SlotRequests {
-                unread_replies: end - slot_replies.len()..end,
-                ..SlotRequests::default()
-            };
-            remote.by_slot.insert(slot, calls);
+            let unread_replies = end - slot_replies.len()..end;
+            remote.by_slot.insert(slot, SlotRequests { unread_replies, ..SlotRequests::default() });
         }
         Some(remote)
     }
@@ -104,7 +101,7 @@ impl RemoteCalls {
 
     /// Records a request to another slot, and returns the reply or error that the slot gave when it prepared the
     /// request. Returns `None` if there is none yet, so that the reply must be guessed.
-    pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Outcome<Option<&[u8]>> {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
         let calls = self.by_slot.entry(slot).or_default();
@@ -141,7 +138,7 @@ impl RemoteCalls {
         (!matches!(reply, [] | [LIMIT_ERROR_TAG | b'-', ..])).then(|| reply.to_vec())
     }
 
-    pub(crate) const fn check_guessed_reply_limit(&self) -> Result<(), Failure> {
+    pub(crate) const fn check_guessed_reply_limit(&self) -> Outcome {
         if self.guessed_reply_count > BASE_GUESS_LIMIT + 2 * self.known_reply_count {
             return Err(static_limit("ERR no client is told this"));
         }

@@ -9,7 +9,7 @@ use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 
-use super::failure::{Failure, limit_error, static_limit};
+use super::failure::{Failure, Outcome, limit_error, static_limit};
 use super::float;
 use crate::api::memory_budget::OutOfMemory;
 use crate::state::reply_parts::ReplyParts;
@@ -146,11 +146,7 @@ impl Reply {
     }
 
     /// On failure, replaces the output from byte `start` with the error reply. Limit errors are propagated instead.
-    pub(crate) fn catch_error(
-        &mut self,
-        start: usize,
-        outcome: Result<(), Failure>,
-    ) -> Result<(), Failure> {
+    pub(crate) fn catch_error(&mut self, start: usize, outcome: Outcome) -> Outcome {
         match outcome {
             Err(failure) if !failure.is_limit_error() => {
                 self.truncate(start);
@@ -335,16 +331,15 @@ impl Reply {
 
     /// Appends a bulk string to a reply with an unbounded element count. Fails if the reply exceeds its size limit.
     #[inline]
-    pub(crate) fn checked_bulk(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(crate) fn checked_bulk(&mut self, bytes: &[u8]) -> Outcome {
         self.bulk(bytes);
         self.check_size()
     }
 
     #[inline]
-    pub(crate) fn check_size(&self) -> Result<(), Failure> {
-        if self.copied_bytes() > self.limit.bytes
-            && self.copied_bytes() > self.limit.current_bytes()
-        {
+    pub(crate) fn check_size(&self) -> Outcome {
+        let copied = self.copied_bytes();
+        if copied > self.limit.bytes && copied > self.limit.current_bytes() {
             return Err(self.too_long_error());
         }
         Ok(())

@@ -8,7 +8,7 @@ use sunstar_meter as meter;
 use sunstar_meter::MeterPolicy;
 use sunstar_store::collection::Collection;
 
-use super::failure::{Failure, limit_error};
+use super::failure::{Failure, Outcome, limit_error};
 
 /// The limits on the elements, and their total bytes, that one command may copy, sort, combine or remove singly.
 const ELEMENTS_MAX: usize = 4_000_000;
@@ -57,31 +57,25 @@ pub(crate) fn start_meter(work_max: u64, policy: &'static MeterPolicy) {
     meter::set_policy(policy);
 }
 
-pub(crate) fn check_limits(elements: usize) -> Result<(), Failure> {
+pub(crate) fn check_limits(elements: usize) -> Outcome {
     if elements > meter::policy().elements_max {
         return Err(size_limit_error());
     }
     if meter::is_over_limit() { Err(work_limit_error()) } else { Ok(()) }
 }
 
-pub(crate) fn check_byte_limit(bytes: usize) -> Result<(), Failure> {
+pub(crate) fn check_byte_limit(bytes: usize) -> Outcome {
     if bytes <= meter::policy().bytes_max { check_limits(0) } else { Err(size_limit_error()) }
 }
 
 /// Checks the work limits for processing `count` elements of the collection's average size.
-pub(crate) fn check_element_limits(
-    collection: &Collection<'_>,
-    count: usize,
-) -> Result<(), Failure> {
+pub(crate) fn check_element_limits(collection: &Collection<'_>, count: usize) -> Outcome {
     check_limits(count)?;
     check_byte_limit(collection.size() / collection.len().max(1) * count)
 }
 
 /// Checks the work limits for removing or keeping a range of `count` elements.
-pub(crate) fn check_trim_work_limits(
-    collection: &Collection<'_>,
-    count: usize,
-) -> Result<(), Failure> {
+pub(crate) fn check_trim_work_limits(collection: &Collection<'_>, count: usize) -> Outcome {
     check_element_limits(collection, count.min(collection.len() - count))
 }
 

@@ -10,9 +10,7 @@ use super::scripts::{self, builtins, registry};
 use super::transactions::{exec, once, watch};
 use super::{bitmaps, geo, hyperloglog, keys, load_backup, notifications, streams, strings};
 use crate::calls::failure::wrong_arity;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, work};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
 /// Executes a command in the current database and slot scope. May change the current slot of `space`.
 #[inline]

@@ -11,9 +11,7 @@ use super::transactions::once;
 use crate::calls::failure::{
     NOT_AN_INTEGER, owned_error, static_error, unknown_command, wrong_arity,
 };
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The largest offset between slot time and wall-clock time, in milliseconds: over 500 years, yet safe from overflow.
 const WALL_OFFSET_MS_MAX: u64 = 1 << 44;

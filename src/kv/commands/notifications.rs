@@ -9,9 +9,7 @@ use sunstar_commands::Id;
 use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
 
 use crate::calls::failure::static_limit;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
 pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -50,11 +48,8 @@ pub(super) fn run_recording_events(
     let expiry = matches!(event, StoreWithTtl(_)).then(|| space.expiry(args[1]));
     space.tables_mut().events_mut().replace_key_changes(Some(Vec::new()));
     let outcome = run(space);
-    let mut touches = space
-        .tables_mut()
-        .events_mut()
-        .replace_key_changes(None)
-        .expect("such commands do not nest");
+    let events = space.tables_mut().events_mut();
+    let mut touches = events.replace_key_changes(None).expect("such commands do not nest");
     outcome?;
     if let StreamAppend(added, trimmed) = event {
         event = if length(space) <= before { TwoEvents(added, trimmed) } else { Edit(added) };

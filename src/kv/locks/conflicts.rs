@@ -104,11 +104,8 @@ pub(crate) fn required_lock(
 ) -> KeyLock {
     let key = KeyLock::of_key(at, mode);
     let is_due = || tables.has_expired_data(at.slot, name);
-    if mode == LockMode::Shared && tables.locks_on(at.slot).next().is_some() && is_due() {
-        key.exclusive()
-    } else {
-        key
-    }
+    let slot_has_locks = || tables.locks_on(at.slot).next().is_some();
+    if mode == LockMode::Shared && slot_has_locks() && is_due() { key.exclusive() } else { key }
 }
 
 /// Returns whether no lock keeps a native-protocol operation from using `key`. The group must serve the key's slot.

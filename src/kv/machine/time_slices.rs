@@ -56,7 +56,8 @@ impl Machine {
         &mut self,
         apply: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
-        self.start_task(self.last_completed_entry, apply)
+        let (applied, state_hash) = self.last_completed_entry;
+        self.start_task(applied, state_hash, apply)
     }
 
     /// Runs `read` between log entries as a suspendable task. While it is suspended, no entry can begin.
@@ -64,12 +65,13 @@ impl Machine {
         &mut self,
         read: impl FnOnce(&Self) -> T + 'static,
     ) -> TaskProgress<T> {
-        self.start_task((self.applied, self.state_hash()), |machine| read(machine))
+        self.start_task(self.applied, self.state_hash(), |machine| read(machine))
     }
 
     fn start_task<T: 'static>(
         &mut self,
-        (applied, state_hash): (AppliedEntry, u64),
+        applied: AppliedEntry,
+        state_hash: u64,
         work: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
         let (ownership, counts) = (self.tables().snapshot_ownership(), self.size_counts());

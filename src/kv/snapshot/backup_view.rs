@@ -20,11 +20,8 @@ pub struct BackupView {
 impl Machine {
     /// Returns a copy-on-write view of all slots, in constant time.
     pub fn backup_view(&self) -> BackupView {
-        BackupView {
-            applied_index: self.applied().0,
-            slot_pages: self.tables().snapshot_pages(),
-            overwritten_sizes: RetainedMemory::default(),
-        }
+        let (applied_index, slot_pages) = (self.applied().0, self.tables().snapshot_pages());
+        BackupView { applied_index, slot_pages, overwritten_sizes: RetainedMemory::default() }
     }
 
     /// Moves all keys to the garbage queue before this state is replaced. The machine must not be used afterwards.

@@ -18,7 +18,8 @@ use sunstar_txn::encoding::slots_of;
 
 use crate::api::limits::Limits;
 use crate::api::memory_budget::MemoryBudget;
-use crate::calls::keyspace::{CallContext, GroupLogPosition, Keyspace};
+use crate::calls::Keyspace;
+use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::cross::participant::{apply_prepared, commit_prepared};
 use crate::commands::cross::prepared::PrepareRecord;
 use crate::commands::dispatch::run_command;
@@ -138,11 +139,8 @@ impl CommitDecisions {
         for entry in content.table().entries() {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
-        let bounds = CallContext {
-            log_origin: GroupLogPosition::default(),
-            limits: &Limits::STANDARD,
-            budget: MemoryBudget::UNLIMITED,
-        };
+        let (limits, budget) = (&Limits::STANDARD, MemoryBudget::UNLIMITED);
+        let bounds = CallContext { log_origin: GroupLogPosition::default(), limits, budget };
         let mut space = Keyspace::for_write(&mut state, run_command, slot, bounds);
         // Prepared transactions never write the same key, so they can be applied in any order.
         let own_result =

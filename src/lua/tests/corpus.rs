@@ -87,10 +87,8 @@ fn replies_and_charges_match_released_versions() {
         for column in &mut columns {
             let mut seen = Vec::new();
             for (interpreter, limits) in column {
-                seen.extend(
-                    as_script_and_function(source)
-                        .map(|case| run_case(&case, interpreter, *limits)),
-                );
+                let cases = as_script_and_function(source);
+                seen.extend(cases.map(|case| run_case(&case, interpreter, *limits)));
             }
             let all: String = seen.iter().map(|(_, shown)| &shown[..]).collect();
             write!(table, "{:9} {:.8}", seen[0].0, crate::sha1_hex(all.as_bytes())).unwrap();

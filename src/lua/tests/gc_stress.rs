@@ -48,10 +48,8 @@ fn chunk_name_survives_collection_during_load() {
              local chunk = load(function() calls = calls + 1 return calls == 2 and 'error(0)' or nil end, {name})
              return {{ok = select(2, pcall(chunk))}}"
         );
-        assert_eq!(
-            run_case(&Case::script(&source), &mut stress_interpreter()),
-            format!("+{shown}:1: 0|")
-        );
+        let reply = run_case(&Case::script(&source), &mut stress_interpreter());
+        assert_eq!(reply, format!("+{shown}:1: 0|"));
     }
 }
 

@@ -13,10 +13,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn check_invariants(&self) {
         let Self { transaction, in_flight, participants, locked_slots: locked, .. } = self;
         assert!(locked.is_subset(participants), "{transaction:?} would not release {locked:?}");
-        assert!(
-            self.slot_ranges.is_none() || transaction.is_wide(),
-            "{transaction:?} locks ranges, but is not the oldest"
-        );
+        let has_valid_age = self.slot_ranges.is_none() || transaction.is_wide();
+        assert!(has_valid_age, "{transaction:?} locks ranges, but is not the oldest");
 
         // Without a step in flight the host would never call again, so an unfinished transaction would hang.
         let has_ended =

@@ -58,11 +58,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Returns whether steps are in flight and none of them can commit the transaction.
     const fn can_abort(&self) -> bool {
         use Phase::{AwaitingLocks, Backoff, Failing, Preparing, Probing};
-        self.in_flight > 0
-            && matches!(
-                self.phase,
-                Preparing | AwaitingLocks | Failing(..) | Backoff(_) | Probing(_)
-            )
+        matches!(self.phase, Preparing | AwaitingLocks | Failing(..) | Backoff(_) | Probing(_))
+            && self.in_flight > 0
     }
 
     /// If the transaction needs a group that seems down, starts checking that group's reachability and returns true.

@@ -105,11 +105,8 @@ fn logged_bytes_keep_their_meaning() {
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
     assert_eq!(step_prefix(Step::Hold), hold);
-    assert_decodes(
-        hold.to_vec(),
-        &[b"r"],
-        Envelope::TxnStep(PrepareCommands(HEADER, b"r", CoveredSlots::Slot)),
-    );
+    let prepare = PrepareCommands(HEADER, b"r", CoveredSlots::Slot);
+    assert_decodes(hold.to_vec(), &[b"r"], Envelope::TxnStep(prepare));
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
     assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);

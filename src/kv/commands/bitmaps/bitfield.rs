@@ -6,9 +6,7 @@ use sunstar_store::table::Entry;
 
 use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The exclusive limit on the bit offsets that Redis accepts: 512 MiB.
 pub(super) const BIT_OFFSET_LIMIT: u64 = 1 << 32;
@@ -46,7 +44,7 @@ enum Action {
 }
 
 impl IntegerType {
-    fn parse(text: &[u8]) -> Result<Self, Failure> {
+    fn parse(text: &[u8]) -> Outcome<Self> {
         let invalid = static_error(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported \
              but i64 is.",
@@ -104,7 +102,7 @@ impl Operation {
 }
 
 /// Parses an integer's offset: in bits or, after a `#`, in integers of its width.
-fn parse_offset(text: &[u8], width: IntegerType) -> Result<usize, Failure> {
+fn parse_offset(text: &[u8], width: IntegerType) -> Outcome<usize> {
     let (text, unit) = match text.strip_prefix(b"#") {
         Some(text) => (text, u64::from(width.bits)),
         None => (text, 1),
@@ -114,7 +112,7 @@ fn parse_offset(text: &[u8], width: IntegerType) -> Result<usize, Failure> {
     offset.and_then(|offset| usize::try_from(offset).ok()).ok_or(BAD_OFFSET)
 }
 
-fn parse_operations(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
+fn parse_operations(words: &[&[u8]]) -> Outcome<Vec<Operation>> {
     let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
     let mut words = words.iter();
     while let Some(word) = words.next() {

@@ -8,10 +8,8 @@ use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::failure::{SYNTAX, owned_error, static_error, static_limit};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The limit on the bytes that one `BITOP` reads before cluster version 4: a few milliseconds of work.
 const OPERAND_BYTES_MAX: usize = 64 << 20;
@@ -65,7 +63,7 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 impl Operator {
-    fn parse(name: &[u8], sources: usize, rules: Rules) -> Result<Self, Failure> {
+    fn parse(name: &[u8], sources: usize, rules: Rules) -> Outcome<Self> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
             b"AND" => Self::Fold(0xff, AND_FN),
@@ -94,7 +92,7 @@ impl Operator {
     }
 
     /// Computes one byte range of the `BITOP` result.
-    fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
+    fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Outcome<Vec<u8>> {
         let zeros = || vec![0; range.len()];
         match self {
             Self::Fold(neutral, join) => {
@@ -123,7 +121,7 @@ fn fold_sources(
     sources: &[StrRef<'_>],
     range: &Range<usize>,
     join: CombineFn,
-) -> Result<Vec<u8>, Failure> {
+) -> Outcome<Vec<u8>> {
     for source in sources {
         meter::charge_bytes(4, range.len());
         work::check_limits(0)?;

@@ -10,10 +10,8 @@ use sunstar_store::string::StrRef;
 use self::bitfield::{BAD_OFFSET, BIT_OFFSET_LIMIT};
 use super::strings::{clamped_range, resolve_range};
 use crate::calls::arguments::{is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, number};
+use crate::calls::failure::{SYNTAX, static_error};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
 
 pub(super) const fn handler(id: BitmapCommand) -> Handler {
     match id {
@@ -26,7 +24,7 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
     }
 }
 
-fn parse_offset(text: &[u8]) -> Result<usize, Failure> {
+fn parse_offset(text: &[u8]) -> Outcome<usize> {
     let offset = number::parse_u64(text).filter(|&offset| offset < BIT_OFFSET_LIMIT);
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     offset.ok_or(BAD_OFFSET)
@@ -64,7 +62,7 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 /// Turns a start and an end into the first and last index among a given count of bits or bytes.
-type RangeResolver = fn((i64, i64), usize) -> Option<(usize, usize)>;
+type RangeResolver = fn(i64, i64, usize) -> Option<(usize, usize)>;
 
 /// The part of a value that `BITCOUNT` or `BITPOS` looks at.
 #[derive(Clone, Copy)]
@@ -75,7 +73,7 @@ struct BitmapRange {
 
 impl BitmapRange {
     /// Reads `[start [end [BYTE | BIT]]]`.
-    fn parse(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Result<Self, Failure> {
+    fn parse(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Outcome<Self> {
         let is_unit = |word| is_arg(word, "BIT") || is_arg(word, "BYTE");
         let bounds = match *words {
             [] => (0, -1),
@@ -99,10 +97,11 @@ impl BitmapRange {
 
     /// Returns the range's first and last bit in a value of `length` bytes; `None` if the range is empty.
     fn first_and_last_bit(self, length: usize, range_of: RangeResolver) -> Option<(usize, usize)> {
+        let (start, end) = self.bounds;
         if self.in_bits {
-            return range_of(self.bounds, length * 8);
+            return range_of(start, end, length * 8);
         }
-        range_of(self.bounds, length).map(|(first, last)| (first * 8, last * 8 + 7))
+        range_of(start, end, length).map(|(first, last)| (first * 8, last * 8 + 7))
     }
 }
 
@@ -111,7 +110,7 @@ fn look_up_with_range<'a>(
     space: &'a Keyspace<'_>,
     args: Args<'_>,
     first: usize,
-) -> Result<Option<(StrRef<'a>, BitmapRange)>, Failure> {
+) -> Outcome<Option<(StrRef<'a>, BitmapRange)>> {
     let read = || BitmapRange::parse(space, args.id(), &args[first..]);
     let span = space.rules().follows_redis_7_4().then(read).transpose()?;
     let Some(value) = space.look_up_value(args[1])? else { return Ok(None) };
@@ -153,8 +152,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     };
     let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { resolve_range };
     let range = span.first_and_last_bit(value.len(), range_of);
-    let found = range.and_then(|range| find_first_bit(value, bit, range));
-    match found {
+    match range.and_then(|(first, last)| find_first_bit(value, bit, first, last)) {
         Some(at) => reply.count(at),
         // Without an explicit end, the string counts as padded with zeros.
         None if bit == 0 && args.len() < 5 && range.is_some() => reply.count(value.len() * 8),
@@ -164,7 +162,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 /// Returns the position of the first bit equal to `bit` in the range from `first` to `last`.
-fn find_first_bit(value: StrRef<'_>, bit: u8, (first, last): (usize, usize)) -> Option<usize> {
+fn find_first_bit(value: StrRef<'_>, bit: u8, first: usize, last: usize) -> Option<usize> {
     let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
     value.blocks(first / 8..last / 8 + 1).find_map(|block| {
         let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));

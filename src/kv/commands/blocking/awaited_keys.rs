@@ -7,10 +7,9 @@ use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Location;
 
 use super::wait_queues::find_queue;
-use crate::calls::Outcome;
 use crate::calls::failure::limit_error;
-use crate::calls::keyspace::Keyspace;
 use crate::calls::wait::queue_id_of;
+use crate::calls::{Keyspace, Outcome};
 
 pub(crate) struct AwaitedKeys {
     /// Whether several calls share the transaction. With one call, or in older cluster versions, no key is protected.

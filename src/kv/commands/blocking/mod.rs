@@ -46,10 +46,9 @@ use self::wait_queues::{
 pub(super) use self::watchers::{unwatch, watch, write_watch_reply};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::{DatabaseKey, Keyspace};
-use crate::calls::reply::Reply;
+use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, WaitCondition, queue_id_of};
-use crate::calls::{Outcome, atomicity};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name, wakeup_token};
 
@@ -140,11 +139,8 @@ fn start_wait(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let Some(WaitCondition { queue_ids: queues, stream_positions: stream_ids, deadline }) =
-        try_command(space, command, WaitAttempt::First, reply)?
-    else {
-        return Ok(());
-    };
+    let Some(wait) = try_command(space, command, WaitAttempt::First, reply)? else { return Ok(()) };
+    let WaitCondition { queue_ids: queues, stream_positions: stream_ids, deadline } = wait;
     let call = call_of(command);
     if call.len() > LEGACY_COMMAND_BYTES_MAX && !space.rules().has_long_values() {
         return Err(static_error("ERR the keys to wait for exceed 64 KiB"));
@@ -289,7 +285,7 @@ fn retry_waiter(
     waiter: &Waiter,
     attempt: WaitAttempt,
     reply: &mut Reply,
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     space.stream_positions.clone_from(&waiter.stream_ids);
     let Some(command) = arguments_of(&waiter.call) else { return Ok(false) };
     Ok(try_command(space, &command, attempt, reply)?.is_none())
@@ -302,7 +298,7 @@ fn try_command(
     command: &[&[u8]],
     attempt: WaitAttempt,
     reply: &mut Reply,
-) -> Result<Option<WaitCondition>, Failure> {
+) -> Outcome<Option<WaitCondition>> {
     space.wait_attempt = attempt;
     let Err(failure) = space.call(command, reply) else { return Ok(None) };
     reply.truncate(0);

@@ -13,10 +13,8 @@ use super::records::{RECORD_TTL_MS, locate_queue};
 use crate::calls::arguments::{CollectionEnd, is_arg};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
 use crate::calls::wait::queue_id_of;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::state::waiters::{PopOrder, PoppedKeyState, Waiter};
 
 /// The number of pushed-back elements at one end of a list whose original order is preserved.
@@ -53,11 +51,8 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
         (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
-            (
-                *key,
-                Some(CollectionEnd::from_is_last(side.is_some_and(|it| is_arg(it, "RIGHT")))),
-                elements,
-            )
+            let is_right = side.is_some_and(|it| is_arg(it, "RIGHT"));
+            (*key, Some(CollectionEnd::from_is_last(is_right)), elements)
         }
         (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
         (Id::BLMOVE, [_]) => {
@@ -143,12 +138,9 @@ fn return_to_list(
             }
         });
     }
-    let put_back = pop_order(space, 0);
-    let to_record = |value: &&[u8]| PushedBackElement {
-        popped_at,
-        pushed_back_at: put_back,
-        hash: element_hash(value),
-    };
+    let pushed_back_at = pop_order(space, 0);
+    let to_record =
+        |value: &&[u8]| PushedBackElement { popped_at, pushed_back_at, hash: element_hash(value) };
     run.splice(earlier..earlier, elements.iter().take(ORDERED_PUSH_BACKS_MAX).map(to_record));
     let words = run.iter().take(ORDERED_PUSH_BACKS_MAX);
     let words =
@@ -210,12 +202,11 @@ pub(super) fn capture_pop_origin(
     queue_id: u64,
     serial: u32,
 ) -> Option<PoppedKeyState> {
-    let origin = || PoppedKeyState {
+    space.rules().returns_elements().then(|| PoppedKeyState {
         queue_id,
         expiry: space.expiry(key),
         pop_order: pop_order(space, serial),
-    };
-    space.rules().returns_elements().then(origin)
+    })
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {

@@ -9,7 +9,8 @@ use sunstar_store::collection::Kind;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_store::table::{Entry, Location};
 
-use crate::calls::keyspace::{DatabaseKey, Keyspace};
+use crate::calls::Keyspace;
+use crate::calls::keyspace::DatabaseKey;
 use crate::calls::named_keys::collect_command_locks;
 use crate::locks::conflicts::find_conflicting_lock;
 use crate::locks::leases::{self, LEASE_MS};

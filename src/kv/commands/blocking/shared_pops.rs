@@ -26,12 +26,11 @@ use super::wait_queues::{
     deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
 };
 use super::watchers::{is_cross_group_waiter, suspend_watcher};
-use crate::calls::Outcome;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, SYNTAX};
-use crate::calls::keyspace::{DatabaseKey, Keyspace};
-use crate::calls::reply::Reply;
+use crate::calls::failure::SYNTAX;
+use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name};
 
@@ -76,7 +75,7 @@ pub(super) fn enqueue_to_join_txn(
     name: &[u8],
     join_info: &[u8],
     command: &[&[u8]],
-) -> Result<Option<u64>, Failure> {
+) -> Outcome<Option<u64>> {
     let (JoinTxnRequest { wait_record: (slot, id), .. }, pop) = JoinTxnRequest::read(join_info)
         .zip(BlockingPop::parse(space, command))
         .filter(|(_, pop)| pop.preceding_keys.is_empty() && Slot::of_key(pop.source) == space.slot)
@@ -181,13 +180,10 @@ impl MultiClientPop<'_> {
         space: &mut Keyspace<'_>,
         name: &[u8],
         waiter: Waiter,
-    ) -> Result<bool, Failure> {
+    ) -> Outcome<bool> {
         let command = arguments_of(&waiter.call).filter(|_| !is_cross_group_waiter(&waiter));
-        let Some((pop, command)) =
-            command.as_deref().and_then(|it| Some((BlockingPop::parse(space, it)?, it)))
-        else {
-            return Ok(false);
-        };
+        let Some(command) = command.as_deref() else { return Ok(false) };
+        let Some(pop) = BlockingPop::parse(space, command) else { return Ok(false) };
         let join_request = JoinTxnRequest::read(&waiter.txn_join_info);
         let earlier = join_request.map(|it| it.keys_before_ready).unwrap_or_default();
         if (pop.source, pop.database) != (self.initiator_pop.source, self.initiator_pop.database)
@@ -210,7 +206,7 @@ impl MultiClientPop<'_> {
     }
 
     /// Returns whether none of `keys` has an element to pop. The transaction locks each key and queries it only once.
-    fn are_empty(&mut self, space: &mut Keyspace<'_>, keys: &[&[u8]]) -> Result<bool, Failure> {
+    fn are_empty(&mut self, space: &mut Keyspace<'_>, keys: &[&[u8]]) -> Outcome<bool> {
         let filled: &[u8] =
             if self.initiator_pop.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
         let is_full = self.empty_keys.len() >= PRECEDING_KEYS_MAX;
@@ -234,11 +230,7 @@ impl MultiClientPop<'_> {
 
 /// Runs a blocked client's pop and returns the reply. A client that joined this transaction is queued twice, so its
 /// original wait queue entry is removed too.
-fn run_pop(
-    space: &mut Keyspace<'_>,
-    waiter: &Waiter,
-    command: &[&[u8]],
-) -> Result<Vec<u8>, Failure> {
+fn run_pop(space: &mut Keyspace<'_>, waiter: &Waiter, command: &[&[u8]]) -> Outcome<Vec<u8>> {
     let mut reply = space.new_waiter_reply(Vec::new());
     space.wait_attempt = WaitAttempt::TimedOut;
     space.call(command, &mut reply)?;

@@ -7,9 +7,8 @@ use sunstar_store::table::Name;
 use sunstar_txn::locks::WaitNotice;
 
 use super::records::{RECORD_TTL_MS, locate_queue};
-use crate::calls::Outcome;
 use crate::calls::failure::static_error;
-use crate::calls::keyspace::Keyspace;
+use crate::calls::{Keyspace, Outcome};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, wakeup_token};
 
@@ -29,7 +28,7 @@ pub(super) fn ensure_queue_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64])
                 space.in_scope(slot, space.scope, |space| dequeue(space, &first, &[queue_id]));
             }
         }
-        if find_queue(space, queue_id).is_some_and(|queue_id| queue_id.len() >= QUEUE_LEN_MAX) {
+        if find_queue(space, queue_id).is_some_and(|queue| queue.len() >= QUEUE_LEN_MAX) {
             return Err(static_error("ERR too many clients wait for this key"));
         }
     }
@@ -42,16 +41,15 @@ pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter
     waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
     waiter.leader_term = space.tables().context().leader_term_id;
     space.put_record(name, &waiter.encode(), now + RECORD_TTL_MS);
-    for (slot, queue_id) in waiter.queues.iter().copied().map(locate_queue) {
+    for (slot, record) in waiter.queues.iter().copied().map(locate_queue) {
         let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
-        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&queue_id));
-        cursor.edit(Kind::SortedSet, |queue_id| {
-            if !queue_id.contains(member) {
-                let last =
-                    queue_id.len().checked_sub(1).map_or(0.0, |rank| queue_id.at(rank).score());
-                let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !queue_id.is_empty();
-                let score = if is_first { queue_id.at(0).score() - 1.0 } else { last + 1.0 };
-                queue_id.set_score(member, score);
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&record));
+        cursor.edit(Kind::SortedSet, |queue| {
+            if !queue.contains(member) {
+                let last = queue.len().checked_sub(1).map_or(0.0, |rank| queue.at(rank).score());
+                let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !queue.is_empty();
+                let score = if is_first { queue.at(0).score() - 1.0 } else { last + 1.0 };
+                queue.set_score(member, score);
             }
         });
         cursor.set_expiry(expiry);
@@ -67,13 +65,12 @@ pub(super) fn enqueue_before(
     other: &[u8],
 ) -> bool {
     let score = find_queue(space, queue_id)
-        .and_then(|queue_id| queue_id.score(&encode_queue_member(slot, other)));
+        .and_then(|queue| queue.score(&encode_queue_member(slot, other)));
     let Some(score) = score else { return false };
-    let (member, (slot, queue_id)) =
-        (encode_queue_member(space.slot, name), locate_queue(queue_id));
-    let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&queue_id));
+    let (member, (slot, record)) = (encode_queue_member(space.slot, name), locate_queue(queue_id));
+    let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&record));
     // The queue is a sorted set whose ordinary scores are at least 1 apart, so this score falls between two waiters.
-    cursor.edit(Kind::SortedSet, |queue_id| queue_id.set_score(&member, score - 0.5));
+    cursor.edit(Kind::SortedSet, |queue| queue.set_score(&member, score - 0.5));
     true
 }
 
@@ -113,10 +110,10 @@ pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Wait
 
 pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], queue_ids: &[u64]) {
     let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
-    for (slot, queue_id) in queue_ids.iter().copied().map(locate_queue) {
+    for (slot, record) in queue_ids.iter().copied().map(locate_queue) {
         if tables.serves_slot(slot) {
-            let mut cursor = tables.live_cursor(slot, Name::of_record(&queue_id));
-            cursor.edit(Kind::SortedSet, |queue_id| queue_id.remove(&member));
+            let mut cursor = tables.live_cursor(slot, Name::of_record(&record));
+            cursor.edit(Kind::SortedSet, |queue| queue.remove(&member));
         }
     }
 }
@@ -157,5 +154,5 @@ pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, queue_id: u64) -> Option<C
 pub(super) fn queue_members(tables: &SlotTables, queue_id: u64) -> Option<Collection<'_>> {
     let (slot, name) = locate_queue(queue_id);
     let record = tables.live_entry(slot, Name::of_record(&name))?;
-    record.collection().filter(|queue_id| queue_id.kind() == Kind::SortedSet)
+    record.collection().filter(|queue| queue.kind() == Kind::SortedSet)
 }

@@ -20,10 +20,9 @@ use super::wait_queues::{
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::key_usage::{KeyUsage, LockBehavior};
-use crate::calls::keyspace::{DatabaseKey, Keyspace};
-use crate::calls::reply::Reply;
+use crate::calls::keyspace::DatabaseKey;
 use crate::calls::wait::{WaitAttempt, queue_id_of};
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{PausedWaitQueue, Waiter, waiter_record_name, wakeup_token};
 
@@ -45,7 +44,7 @@ pub(crate) fn watch(
     start_time: u64,
     is_last: bool,
     command: &[&[u8]],
-) -> Result<Option<usize>, Failure> {
+) -> Outcome<Option<usize>> {
     let watch = BlockedCommand::parse(space, start_time, command);
     let watch = watch.filter(|_| id.len() <= ID_BYTES_MAX).ok_or(MALFORMED)?;
     let (name, slots) = (waiter_record_name(id), watch.keys.iter().map(|key| Slot::of_key(key)));
@@ -69,11 +68,8 @@ pub(crate) fn watch(
         watch.check_key_locks(space)?;
     }
     let call = [call_of([LOCKS_COMMAND, &start_time.to_le_bytes()]), call_of(command)].concat();
-    let deadline = if ready.is_some_and(|at| watch.stops_waiting_on_reserve(space, at)) {
-        0
-    } else {
-        u64::MAX
-    };
+    let stops_waiting = ready.is_some_and(|at| watch.stops_waiting_on_reserve(space, at));
+    let deadline = if stops_waiting { 0 } else { u64::MAX };
     enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
     Ok(ready)
 }
@@ -97,11 +93,8 @@ pub(crate) fn write_watch_reply(
 /// Ends the wait, on this group's keys, of a client blocked across groups, and releases the keys reserved for it.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
     let name = waiter_record_name(id);
-    let Some(waiter) =
-        Waiter::find(space.tables(), space.slot, &name).filter(is_cross_group_waiter)
-    else {
-        return;
-    };
+    let waiter = Waiter::find(space.tables(), space.slot, &name);
+    let Some(waiter) = waiter.filter(is_cross_group_waiter) else { return };
     remove_waiter(space, &name, &waiter);
     if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
         reservations::release(space, &name, waiter.queues.iter().map(|&line| locate_queue(line).0));
@@ -124,16 +117,12 @@ pub(super) fn wake_watcher(
     }
     let args = arguments_of(&waiter.call).unwrap_or_default();
     let [_, mut start_time, ref command @ ..] = args[..] else { return };
-    let Some(watch) = take_word(&mut start_time)
-        .and_then(|start_time| BlockedCommand::parse(space, start_time, command))
-    else {
-        return;
-    };
+    let Some(start_time) = take_word(&mut start_time) else { return };
+    let Some(watch) = BlockedCommand::parse(space, start_time, command) else { return };
     let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == ready.key);
-    let Some(at) = positions.find(|&at| watch.awaits_any_entry(at) || watch.is_ready(space, at))
-    else {
-        return;
-    };
+    let ready_position =
+        positions.find(|&at| watch.awaits_any_entry(at) || watch.is_ready(space, at));
+    let Some(at) = ready_position else { return };
     watch.reserve(space, name, at);
     let notice = key_reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
@@ -215,9 +204,8 @@ impl<'a> BlockedCommand<'a> {
             (std::mem::take(&mut space.ready_keys), space.adds_data, space.state().lookups.get());
         (space.wait_attempt, space.stream_positions) = (WaitAttempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
-        let (outcome, _) = space.with_key_usage(KeyUsage::new(LockBehavior::Exempt), |space| {
-            space.call(&args, &mut reply)
-        });
+        let exempt = KeyUsage::new(LockBehavior::Exempt);
+        let (outcome, _) = space.with_key_usage(exempt, |space| space.call(&args, &mut reply));
         space.state_mut().roll_back(savepoint);
         space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
         (space.ready_keys, space.adds_data) = (before.0, before.1);

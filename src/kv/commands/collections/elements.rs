@@ -8,10 +8,8 @@ use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
 use crate::calls::arguments::{abs_usize, is_arg, is_no_values_option, parse_int, parse_signed};
-use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, float, work};
+use crate::calls::failure::{SYNTAX, static_error};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
 /// The limits on the elements and bytes of one `HSCAN`, `SSCAN` or `ZSCAN` call.
 const SCAN_COUNT_MAX: usize = 10_000;
@@ -71,11 +69,10 @@ pub(super) fn random_elements(
         reply.maybe_bulk((!all.is_empty()).then(|| all.at(space.random_below(all.len())).name));
         return Ok(());
     };
+    let values_option = if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" };
     let with_values = match args[3..] {
         [] => false,
-        [word] if is_arg(word, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => {
-            true
-        }
+        [word] if is_arg(word, values_option) => true,
         _ => return Err(SYNTAX),
     };
     if with_values && count > abs_usize(i64::MAX / 2) {
@@ -92,11 +89,7 @@ pub(super) fn random_elements(
 }
 
 /// Samples up to `count` distinct ranks below `len`, using a partial Fisher-Yates shuffle.
-pub(super) fn sample_ranks(
-    space: &Keyspace<'_>,
-    count: usize,
-    len: usize,
-) -> Result<Vec<usize>, Failure> {
+pub(super) fn sample_ranks(space: &Keyspace<'_>, count: usize, len: usize) -> Outcome<Vec<usize>> {
     work::check_limits(count.min(len))?;
     if count >= len {
         return Ok((0..len).collect());
@@ -193,7 +186,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-fn parse_cursor(text: &[u8], rules: Rules) -> Result<u64, Failure> {
+fn parse_cursor(text: &[u8], rules: Rules) -> Outcome<u64> {
     work::charge_parsing(text);
     let read = if rules.follows_redis_7_4() { cursor::parse_strict } else { cursor::parse_lenient };
     read(text).ok_or(static_error("ERR invalid cursor"))

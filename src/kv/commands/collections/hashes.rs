@@ -6,10 +6,8 @@ use sunstar_store::collection::Kind::Hash;
 use super::{elements, fields};
 use crate::calls::arguments::parse_int;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 
 pub(crate) const fn handler(id: HashCommand) -> Handler {
     match id {

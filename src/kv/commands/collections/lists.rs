@@ -9,9 +9,7 @@ use crate::calls::arguments::{
     CollectionEnd, abs_usize, at_least, indexes_to_ranks, is_arg, parse_int, parse_signed,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, work};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
 pub(crate) const fn handler(id: ListCommand) -> Handler {
     match id {
@@ -50,9 +48,9 @@ fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let indexes = (parse_int(args[2])?, parse_int(args[3])?);
+    let (start, stop) = (parse_int(args[2])?, parse_int(args[3])?);
     let list = space.look_up_collection(args[1], List)?;
-    let ranks = indexes_to_ranks(indexes, list.len());
+    let ranks = indexes_to_ranks(start, stop, list.len());
     reply.array(ranks.len());
     list.range(ranks).try_for_each(|element| reply.checked_bulk(element.value))
 }
@@ -77,14 +75,14 @@ fn lset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     })?
 }
 
-fn index_to_rank(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, Failure> {
-    parse_int(index).map(|index| indexes_to_ranks((index, index), list.len()).next())
+fn index_to_rank(index: &[u8], list: &Collection<'_>) -> Outcome<Option<usize>> {
+    parse_int(index).map(|index| indexes_to_ranks(index, index, list.len()).next())
 }
 
 fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let indexes = (parse_int(args[2])?, parse_int(args[3])?);
+    let (start, stop) = (parse_int(args[2])?, parse_int(args[3])?);
     space.modify_collection(args[1], List, |list| {
-        let kept = indexes_to_ranks(indexes, list.len());
+        let kept = indexes_to_ranks(start, stop, list.len());
         work::check_trim_work_limits(list, kept.len())?;
         list.keep_range(kept);
         reply.ok();
@@ -167,7 +165,7 @@ struct ListSearch {
 }
 
 impl ListSearch {
-    fn run(mut self, list: &Collection<'_>, value: &[u8]) -> Result<Vec<usize>, Failure> {
+    fn run(mut self, list: &Collection<'_>, value: &[u8]) -> Outcome<Vec<usize>> {
         let (mut found, len) = (Vec::new(), list.len());
         let compared = if self.comparisons_max == 0 { len } else { self.comparisons_max };
         for (step, element) in list.range_directed(0..len, self.reverse).take(compared).enumerate()

@@ -10,10 +10,8 @@ use sunstar_store::collection::Kind::{self, List, SortedSet};
 use super::elements;
 use crate::calls::arguments::{CollectionEnd, NO_KEYS_ERROR, at_least, is_arg, parse_pop_count};
 use crate::calls::failure::{Failure, SYNTAX, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, WaitCondition};
-use crate::calls::{Args, Outcome, float};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float};
 
 const LIST_END_KEYWORDS: [&str; 2] = ["LEFT", "RIGHT"];
 
@@ -99,11 +97,9 @@ pub(super) fn multi_pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
 
 /// Handles `LMOVE`, `BLMOVE`, `RPOPLPUSH` and `BRPOPLPUSH`.
 pub(super) fn lmove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let parse_end = |word: &[u8]| CollectionEnd::parse(word, LIST_END_KEYWORDS);
     let (from, to) = match args[3..] {
-        [from, to, ..] => (
-            CollectionEnd::parse(from, LIST_END_KEYWORDS)?,
-            CollectionEnd::parse(to, LIST_END_KEYWORDS)?,
-        ),
+        [from, to, ..] => (parse_end(from)?, parse_end(to)?),
         _ => (CollectionEnd::Last, CollectionEnd::First),
     };
     let timeout = args.last().copied().filter(|_| args.command.has(Flags::BLOCKING));
@@ -154,17 +150,14 @@ fn first_nonempty_key<'k>(
     kind: Kind,
     keys: &[&'k [u8]],
     timeout: Option<&[u8]>,
-) -> Result<Option<&'k [u8]>, Failure> {
+) -> Outcome<Option<&'k [u8]>> {
     let deadline = timeout.map(|timeout| parse_deadline(timeout, space.now())).transpose()?;
+    let is_first_attempt = matches!(space.wait_attempt, WaitAttempt::NoWait | WaitAttempt::First);
     for key in keys {
         match space.collection(key, kind) {
             Ok(found) if !found.is_empty() => return Ok(Some(key)),
             // A wrong type is an error only at first: a client that is already blocked keeps waiting.
-            Err(failure)
-                if matches!(space.wait_attempt, WaitAttempt::NoWait | WaitAttempt::First) =>
-            {
-                return Err(failure);
-            }
+            Err(failure) if is_first_attempt => return Err(failure),
             _ => {}
         }
     }
@@ -177,7 +170,7 @@ fn first_nonempty_key<'k>(
 }
 
 /// Parses a timeout in seconds into a deadline in milliseconds. Zero means no deadline.
-fn parse_deadline(timeout: &[u8], now: i64) -> Result<u64, Failure> {
+fn parse_deadline(timeout: &[u8], now: i64) -> Outcome<u64> {
     let seconds = float::parse_strict(timeout)
         .ok_or(static_error("ERR timeout is not a float or out of range"))?;
     #[expect(clippy::cast_possible_truncation, reason = "it saturates, and then the sum overflows")]
@@ -185,7 +178,7 @@ fn parse_deadline(timeout: &[u8], now: i64) -> Result<u64, Failure> {
 }
 
 /// Converts a timeout in milliseconds to a deadline. Zero means no deadline.
-pub(crate) fn deadline_after(millis: i64, now: i64) -> Result<u64, Failure> {
+pub(crate) fn deadline_after(millis: i64, now: i64) -> Outcome<u64> {
     match millis {
         ..0 => Err(static_error("ERR timeout is negative")),
         0 => Ok(u64::MAX),

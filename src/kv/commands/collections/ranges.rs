@@ -8,10 +8,8 @@ use sunstar_store::collection::Kind::SortedSet;
 
 use super::elements;
 use crate::calls::arguments::{self, CollectionEnd, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, float, work};
+use crate::calls::failure::{SYNTAX, static_error};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RangeBy {
@@ -96,24 +94,21 @@ impl RangeBy {
 
 impl<'a> RangeQuery<'a> {
     /// Parses a query. `words`: both ends, then the options.
-    fn parse(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn parse(id: Id, words: &[&'a [u8]]) -> Outcome<Self> {
         let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
         let mut by = RangeBy::for_command(id);
         let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
         let (mut with_scores, mut limit, mut options) = (false, (0, -1), &words[2..]);
         while let Some(word) = options.split_off_first() {
+            let accepts_by = is_general && by == RangeBy::Rank;
             match options {
                 [offset, count, rest @ ..] if is_arg(word, "LIMIT") => {
                     (limit, options) = ((parse_int(offset)?, parse_int(count)?), rest);
                 }
                 _ if is_arg(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
                 _ if is_arg(word, "REV") && is_general && !reverse => reverse = true,
-                _ if is_arg(word, "BYSCORE") && is_general && by == RangeBy::Rank => {
-                    by = RangeBy::Score;
-                }
-                _ if is_arg(word, "BYLEX") && is_general && by == RangeBy::Rank => {
-                    by = RangeBy::Lex;
-                }
+                _ if is_arg(word, "BYSCORE") && accepts_by => by = RangeBy::Score,
+                _ if is_arg(word, "BYLEX") && accepts_by => by = RangeBy::Lex,
                 _ => return Err(SYNTAX),
             }
         }
@@ -127,11 +122,8 @@ impl<'a> RangeQuery<'a> {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
-        let ends = if reverse && by != RangeBy::Rank {
-            [words[1], words[0]]
-        } else {
-            [words[0], words[1]]
-        };
+        let is_max_first = reverse && by != RangeBy::Rank;
+        let ends = if is_max_first { [words[1], words[0]] } else { [words[0], words[1]] };
         Ok(Self { interval: RangeSpec::parse(by, ends)?, reverse, with_scores, limit })
     }
 
@@ -156,7 +148,7 @@ impl<'a> RangeQuery<'a> {
 }
 
 impl<'a> RangeSpec<'a> {
-    fn parse(by: RangeBy, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
+    fn parse(by: RangeBy, [min, max]: [&'a [u8]; 2]) -> Outcome<Self> {
         Ok(match by {
             RangeBy::Rank => Self::Indexes(parse_int(min)?, parse_int(max)?),
             RangeBy::Score => Self::Between(
@@ -171,7 +163,7 @@ impl<'a> RangeSpec<'a> {
 
     fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
         match self {
-            Self::Indexes(start, stop) => arguments::indexes_to_ranks((*start, *stop), set.len()),
+            Self::Indexes(start, stop) => arguments::indexes_to_ranks(*start, *stop, set.len()),
             Self::Between(min, max) => {
                 let start = min.rank(set);
                 start..max.rank(set).max(start)
@@ -181,14 +173,14 @@ impl<'a> RangeSpec<'a> {
 }
 
 impl<'a> RangeBound<'a> {
-    fn parse_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
+    fn parse_score(text: &[u8], is_max: bool) -> Outcome<Self> {
         let excluded = text.strip_prefix(b"(");
         let score = float::parse_lenient(excluded.unwrap_or(text));
         let score = score.ok_or(static_error("ERR min or max is not a float"))?;
         Ok(Self::Score(score, is_max == excluded.is_none()))
     }
 
-    const fn parse_lex(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {
+    const fn parse_lex(text: &'a [u8], is_max: bool) -> Outcome<Self> {
         match text {
             b"-" => Ok(Self::Unbounded(CollectionEnd::First)),
             b"+" => Ok(Self::Unbounded(CollectionEnd::Last)),

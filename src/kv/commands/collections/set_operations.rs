@@ -10,11 +10,9 @@ use sunstar_store::collection::{Collection, Element};
 
 use super::elements;
 use crate::calls::arguments::{NO_KEYS_ERROR, abs_usize, at_least, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, float, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SetOperator {
@@ -58,9 +56,8 @@ pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         _ => query.intersect_or_diff(space, &mut result)?,
     };
     if query.output == OutputMode::Members {
-        space.check_working_memory(
-            to_usize(result.memory_cost().under(space.rules())) + result.size(),
-        )?;
+        let result_cost = to_usize(result.memory_cost().under(space.rules()));
+        space.check_working_memory(result_cost + result.size())?;
     }
     match (query.output, query.collection_kind) {
         (OutputMode::Members, Set) => return elements::reply_members(&result, reply),
@@ -98,7 +95,7 @@ impl<'a> SetOperation<'a> {
         }
     }
 
-    fn parse(space: &'a Keyspace<'_>, args: Args<'_>) -> Result<Self, Failure> {
+    fn parse(space: &'a Keyspace<'_>, args: Args<'_>) -> Outcome<Self> {
         let mut query = Self::for_command(args.id());
         let mut words = &args[1 + usize::from(query.output == OutputMode::Stored)..];
         let count = query.take_key_count(args.command.name, &mut words)?;
@@ -130,7 +127,7 @@ impl<'a> SetOperation<'a> {
         Ok(query)
     }
 
-    fn take_key_count(&self, name: &str, words: &mut &[&[u8]]) -> Result<usize, Failure> {
+    fn take_key_count(&self, name: &str, words: &mut &[&[u8]]) -> Outcome<usize> {
         if self.collection_kind == Set && self.output != OutputMode::Count {
             return Ok(words.len());
         }
@@ -175,7 +172,7 @@ impl<'a> SetOperation<'a> {
         Ok(())
     }
 
-    fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Result<usize, Failure> {
+    fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Outcome<usize> {
         work::check_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
         work::check_byte_limit(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
@@ -195,7 +192,7 @@ impl<'a> SetOperation<'a> {
         &self,
         space: &Keyspace<'_>,
         result: &mut Collection<'_>,
-    ) -> Result<usize, Failure> {
+    ) -> Outcome<usize> {
         let (first, others) = self.sources.split_first().expect("there is at least one key");
         if self.limit == 0 {
             work::check_element_limits(&first.members, first.members.len())?;
@@ -203,20 +200,18 @@ impl<'a> SetOperation<'a> {
         let (mut count, mut lookups) = (0, 0);
         for member @ Element { name, .. } in first.members.iter() {
             lookups += 1;
-            let score = others.iter().try_fold(
-                nan_to_zero(self.weighted_score(first, member)),
-                |score, other| {
-                    lookups += 1;
-                    // The error can be dropped: if the work budget is spent, the check after the fold fails too.
-                    work::check_limits(0).ok()?;
-                    let element = other.members.get(name).map(|value| Element { name, value });
-                    let found = element.map(|it| self.weighted_score(other, it));
-                    match self.operator {
-                        SetOperator::Difference => found.is_none().then_some(score),
-                        _ => found.map(|found| (self.aggregate)(score, found)),
-                    }
-                },
-            );
+            let first_score = nan_to_zero(self.weighted_score(first, member));
+            let score = others.iter().try_fold(first_score, |score, other| {
+                lookups += 1;
+                // The error can be dropped: if the work budget is spent, the check after the fold fails too.
+                work::check_limits(0).ok()?;
+                let element = other.members.get(name).map(|value| Element { name, value });
+                let found = element.map(|it| self.weighted_score(other, it));
+                match self.operator {
+                    SetOperator::Difference => found.is_none().then_some(score),
+                    _ => found.map(|found| (self.aggregate)(score, found)),
+                }
+            });
             // Count four lookups as one element against the work limits, since a lookup is cheaper than an insertion.
             work::check_limits(lookups / 4)?;
             let Some(score) = score else { continue };

@@ -5,9 +5,7 @@ use sunstar_store::collection::Kind::Set;
 
 use super::{elements, set_operations};
 use crate::calls::arguments::parse_pop_count;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 
 pub(crate) const fn handler(id: SetCommand) -> Handler {
     match id {

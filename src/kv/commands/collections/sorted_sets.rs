@@ -5,10 +5,8 @@ use sunstar_store::collection::Kind::SortedSet;
 
 use super::{elements, pops, ranges, set_operations};
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, float};
+use crate::calls::failure::{NOT_A_FLOAT, SYNTAX, static_error, wrong_arity};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, float};
 
 pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
     match id {
@@ -118,7 +116,7 @@ impl ZaddOptions {
     }
 
     /// Returns the member's new score, unless an option rules it out.
-    fn new_score(self, old: Option<f64>, input: f64) -> Result<Option<f64>, Failure> {
+    fn new_score(self, old: Option<f64>, input: f64) -> Outcome<Option<f64>> {
         let Some(old) = old else { return Ok((!self.only_present).then_some(input)) };
         let new = if self.is_increment { old + input } else { input };
         if self.only_new || self.only_greater && new <= old || self.only_less && new >= old {

@@ -6,10 +6,8 @@ use sunstar_commands::{Command, Id};
 use super::replies::{parse_bulk, parse_int, skip_line};
 use super::requests::{Response, request_from_slot};
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{Failure, MALFORMED, SYNTAX, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::failure::{MALFORMED, SYNTAX, static_limit};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keyspace::{self, slots};
 
 /// Handles the internal `KEYSPACE command…` call, which wraps a keyspace-wide command such as `FLUSHALL`.
@@ -35,10 +33,8 @@ pub(crate) fn run_keyspace_command(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    if space.remote_calls.is_some()
-        && space.slot_range.is_none()
-        && keyspace::handler(args.id()).is_some()
-    {
+    let spans_groups = space.remote_calls.is_some() && space.slot_range.is_none();
+    if spans_groups && keyspace::handler(args.id()).is_some() {
         run_on_all_ranges(space, args, reply)
     } else {
         keyspace::run_command(space, args, reply)
@@ -91,7 +87,7 @@ pub(crate) fn merge_range_replies(
     reply.check_size()
 }
 
-fn run_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
+fn run_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Outcome<Response> {
     if first != space.slot {
         return request_from_slot(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }

@@ -3,9 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_txn::Answer;
 
-use crate::calls::Outcome;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::locks::conflicts::Conflict;
 use crate::locks::queue::WantedLocks;
 

@@ -12,10 +12,8 @@ use super::replies::{parse_bulk, parse_int};
 use super::requests::run_in_key_slot;
 use super::scratch_tables::check_syntax;
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{Failure, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::failure::static_error;
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The latest expiry that is transferred. A later one might overflow when converted to another slot's time.
 const EXPIRY_MS_MAX: i64 = i64::MAX - (1 << 48);
@@ -86,7 +84,7 @@ pub(super) fn copy_or_rename(
 pub(super) fn fetch_dump(
     space: &mut Keyspace<'_>,
     key: &[u8],
-) -> Result<Option<Option<DumpedValue>>, Failure> {
+) -> Outcome<Option<Option<DumpedValue>>> {
     let response = run_in_key_slot(space, &[b"DUMP", key])?
         .zip(run_in_key_slot(space, &[b"PEXPIRETIME", key])?);
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
@@ -108,10 +106,8 @@ pub(super) fn store_dumped_value(
     let Some(DumpedValue { payload, expires_at, ttl_ms, sent_at }) = value else {
         return run_in_key_slot(space, &[b"DEL", key]).map(drop);
     };
-    let postponed = sent_at
-        .map(|sent_at| shift_field_expiries(space, key, payload, sent_at))
-        .transpose()?
-        .flatten();
+    let shifted = sent_at.map(|sent_at| shift_field_expiries(space, key, payload, sent_at));
+    let postponed = shifted.transpose()?.flatten();
     let payload = postponed.as_ref().unwrap_or(payload);
     let expiry = Decimal::new(*expires_at);
     run_in_key_slot(space, &[b"RESTORE", key, expiry.as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
@@ -132,7 +128,7 @@ pub(super) fn store_dumped_value(
     }
 }
 
-fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
+fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
     Ok(run_in_key_slot(space, &[b"PTTL", key])?.as_deref().map(parse_int))
 }
 
@@ -142,7 +138,7 @@ fn shift_field_expiries(
     key: &[u8],
     bytes: &[u8],
     sent_at: i64,
-) -> Result<Option<Vec<u8>>, Failure> {
+) -> Outcome<Option<Vec<u8>>> {
     let Some(unix_ms) = fetch_slot_clock(space, key)?.filter(|&unix_ms| unix_ms != sent_at) else {
         return Ok(None);
     };
@@ -154,6 +150,6 @@ fn shift_field_expiries(
     Ok(Some(payload::dump_collection(&hash)))
 }
 
-fn fetch_slot_clock(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
+fn fetch_slot_clock(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
     Ok(run_in_key_slot(space, &[b"CLOCK", key])?.as_deref().map(parse_int))
 }

@@ -17,9 +17,7 @@ use super::split::is_nonlocal_sort;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::key_usage::GroupTxnStep;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The size limit of the writes that a transaction prepares in one group, and of their replies. Both go into the log,
@@ -42,10 +40,8 @@ pub(crate) fn run_step<T>(
     space.key_usage.group_txn_step = Some(Box::new(group_step));
     // The gateway's dry run, which only predicts the requests, keeps its own smaller instruction limit.
     if !space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
-        work::start_meter(
-            space.work_max() / STEP_WORK_LIMIT_DIVISOR,
-            work::meter_policy(space.rules()),
-        );
+        let work_max = space.work_max() / STEP_WORK_LIMIT_DIVISOR;
+        work::start_meter(work_max, work::meter_policy(space.rules()));
     }
     let result = step(space);
     if meter::is_over_limit() {
@@ -196,10 +192,8 @@ fn begin_command(space: &mut Keyspace<'_>) -> u32 {
 /// Appends a write that has just run in the current slot to the transaction's prepare record.
 fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
     let (slot, context) = (space.slot, ExecutionContext::capture(space));
-    let Some(parts) = space.key_usage.group_txn_step.as_mut().and_then(|it| it.writes.as_mut())
-    else {
-        return Ok(());
-    };
+    let group_step = space.key_usage.group_txn_step.as_mut();
+    let Some(parts) = group_step.and_then(|it| it.writes.as_mut()) else { return Ok(()) };
     if parts.len() + write.len() > PREPARE_BYTES_MAX {
         return Err(space.abort_group_txn_step());
     }

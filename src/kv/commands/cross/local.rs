@@ -4,11 +4,9 @@ use sunstar_txn::{Answer, STRAYED};
 
 use super::answers::{write_answer, write_commit_header};
 use super::participant;
-use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
@@ -62,7 +60,7 @@ pub(crate) fn try_locally(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     reply: &mut Reply,
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     let start = write_commit_header(space, Vec::new(), reply);
     space.may_cross_groups = true;
     let outcome = call.run(space, reply);

@@ -16,11 +16,10 @@ use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::strip_age_prefix;
 
 use super::answers::write_answer;
-use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
-use crate::calls::keyspace::{GroupLogPosition, Keyspace};
-use crate::calls::reply::Reply;
+use crate::calls::keyspace::GroupLogPosition;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::keyspace::slots::{key_count, served_slots_from};
 use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};

@@ -9,11 +9,8 @@ use sunstar_commands::Id;
 
 use super::dumped_values::{fetch_dump, store_dumped_value};
 use super::scratch_tables::run_on_scratch;
-use crate::calls::failure::Failure;
-use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keys::sort;
 use crate::state::State;
 
@@ -55,12 +52,11 @@ fn copy_keys_to_scratch(
     space: &mut Keyspace<'_>,
     state: &mut State,
     keys: &BTreeSet<Vec<u8>>,
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     let mut has_all = true;
     for key in keys {
-        match space
-            .with_working_memory(to_usize(state.tables.memory()), |space| fetch_dump(space, key))?
-        {
+        let scratch_bytes = to_usize(state.tables.memory());
+        match space.with_working_memory(scratch_bytes, |space| fetch_dump(space, key))? {
             Some(Some(value)) if has_all => {
                 run_on_scratch(space, state, |copies| {
                     store_dumped_value(copies.set_slot(key), key, Some(&value))

@@ -21,10 +21,9 @@ use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
 use crate::calls::inline_args::Arguments;
 use crate::calls::key_usage::LockBehavior;
-use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::{LIMIT_ERROR_TAG, request_digest};
-use crate::calls::reply::{Reply, ReplyLimit};
-use crate::calls::{Outcome, atomicity, work};
+use crate::calls::reply::ReplyLimit;
+use crate::calls::{Keyspace, Outcome, Reply, atomicity, work};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in_slots};
@@ -52,7 +51,7 @@ pub(crate) fn begin(
     step: &TxnStep,
     extent: CoveredSlots,
     reply: &mut Reply,
-) -> Result<Option<PrepareRecord>, Failure> {
+) -> Outcome<Option<PrepareRecord>> {
     match extent {
         CoveredSlots::Slot => {}
         CoveredSlots::Range(last) if last >= space.slot => {
@@ -74,7 +73,7 @@ fn begin_range_prepare(
     step: &TxnStep,
     last: Slot,
     reply: &mut Reply,
-) -> Result<Option<PrepareRecord>, Failure> {
+) -> Outcome<Option<PrepareRecord>> {
     let (range, tables) = (space.slot..=last, space.tables());
     let existing = match PrepareRecord::find_for_slot_range(space, &step.transaction, last) {
         Ok(Some(existing)) if existing.last_slot != Some(last) => return Err(MALFORMED),
@@ -199,7 +198,7 @@ pub(crate) fn run_requests(
     mut awaited: AwaitedKeys,
     is_final: bool,
     replies: &mut Reply,
-) -> Result<Vec<u8>, Failure> {
+) -> Outcome<Vec<u8>> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
     let is_grouped = space.key_usage.group_txn_step.is_some();
     if is_grouped {

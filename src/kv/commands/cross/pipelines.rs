@@ -8,10 +8,8 @@ use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_txn::Answer;
 use sunstar_txn::locks::ACQUIRED_PREFIX;
 
-use crate::calls::Outcome;
 use crate::calls::failure::{Failure, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::blocking::has_watchers;
 use crate::locks::conflicts::{Conflict, LockRequester, find_conflicting_lock};
 use crate::locks::leases::{self, LEASE_MS};
@@ -37,16 +35,14 @@ pub(crate) fn take_locks(
     let (record_slot, tables) = (space.slot, space.tables_mut());
     let position = QueuePosition::for_ticket(tables, record_slot, ticket);
     let can_keep = !queue::is_migration_queued(tables, record_slot);
+    let is_blocking = |it: &Lock| it.kind.is_granted() || position.is_behind(it);
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {
                 tables.serves_slot(slot)
                     && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
             })
-            && find_conflicting_lock(tables, key, |it| {
-                it.kind.is_granted() || position.is_behind(it)
-            })
-            .is_none()
+            && find_conflicting_lock(tables, key, is_blocking).is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
     queue::dequeue(tables, record_slot, ticket);
@@ -71,11 +67,8 @@ pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Rep
 
 /// Lets a command use the keys that its pipeline `nonce` has locked. The caller must revoke the access afterwards.
 pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
-    if try_use_pipeline_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
-        Ok(())
-    } else {
-        Err(LOCK_EXPIRED)
-    }
+    let has_lock = try_use_pipeline_lock(space, nonce);
+    if has_lock || is_planted(PlantedBug::LapsedClaimEntered) { Ok(()) } else { Err(LOCK_EXPIRED) }
 }
 
 /// Lets the call use the keys that pipeline `nonce` has locked; false if the lock no longer exists. Each use in a log
@@ -104,7 +97,7 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
 pub(crate) fn check_older_pipeline_locks(
     space: &Keyspace<'_>,
     known: &[u8],
-) -> Result<Option<Vec<u8>>, Failure> {
+) -> Outcome<Option<Vec<u8>>> {
     let tables = space.tables();
     let locks =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline).map(|it| (it.owner, Some(it)));

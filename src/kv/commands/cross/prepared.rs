@@ -11,8 +11,8 @@ use sunstar_txn::encoding::{take, take_argument, take_slot, take_word};
 use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Position;
+use crate::calls::Keyspace;
 use crate::calls::key_usage::KeyUsage;
-use crate::calls::keyspace::Keyspace;
 use crate::locks::conflicts::dummy_key_lock;
 use crate::state::transactions::transaction_of;
 
@@ -231,9 +231,7 @@ impl PrepareRecord {
         if let Some(lock) = find_txn_lock(space, transaction) {
             let record = space.tables().lock_record(lock).and_then(Entry::text);
             let existing = record.and_then(|text| Self::decode(&text.bytes(), None));
-            return Ok(
-                existing.map(|existing| Self { locked_keys: Some(lock.keys.clone()), ..existing })
-            );
+            return Ok(existing.map(|it| Self { locked_keys: Some(lock.keys.clone()), ..it }));
         }
         if !space.tables().has_locked_slots() {
             return Ok(None);

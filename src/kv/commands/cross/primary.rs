@@ -19,11 +19,9 @@ use super::{grouped, prefetch, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::inline_args::Arguments;
 use crate::calls::key_usage::KeyUsage;
-use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::RemoteCalls;
-use crate::calls::reply::Reply;
 use crate::calls::wait::WaitAttempt;
-use crate::calls::{Outcome, atomicity};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -57,7 +55,7 @@ pub(crate) fn try_commit(
     reply: &mut Reply,
 ) -> Outcome {
     let fence = current_abort_fence(space);
-    let opened = work.decode(space)?;
+    let (remote, call) = work.decode(space)?;
     let is_first = step.transaction.fence == NO_FENCE && work.prepared_replies.is_empty();
     if !is_first && step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
@@ -73,7 +71,7 @@ pub(crate) fn try_commit(
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = CommitAttempt::execute(space, &step, &prepared, opened);
+    let mut run = CommitAttempt::execute(space, &step, &prepared, remote, call);
     let validity = run.validity_window(space, &step);
     if let Some(unix_ms) =
         run.retry_timestamp(space, &prepared, validity).filter(|_| step.params.is_some())
@@ -82,7 +80,8 @@ pub(crate) fn try_commit(
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
         prepared.context.set_wall_clock_ms(unix_ms);
-        run = CommitAttempt::execute(space, &step, &prepared, work.decode(space)?);
+        let (remote, call) = work.decode(space)?;
+        run = CommitAttempt::execute(space, &step, &prepared, remote, call);
     }
     let CommitAttempt { outcome, reply: response, remote_requests, key_usage, is_too_large } = run;
     if remote_requests.needs_slot_ranges {
@@ -91,16 +90,13 @@ pub(crate) fn try_commit(
     }
     let is_stale = step.params.is_some_and(|it| !it.is_valid_at(prepared.context.unix_ms()));
     let needs = remote_requests.requests_to_prepare(is_stale);
-    if let Some(refusal) =
-        step.validate(space, &mut prepared, key_usage, locks_primary && !needs.is_empty())
-    {
+    let takes_locks = locks_primary && !needs.is_empty();
+    if let Some(refusal) = step.validate(space, &mut prepared, key_usage, takes_locks) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
-    if is_too_large
-        || outcome.as_ref().is_err_and(Failure::is_limit_error)
-            && !remote_requests.has_guessed_reply()
-    {
+    let exceeds_limit = outcome.as_ref().is_err_and(Failure::is_limit_error);
+    if is_too_large || exceeds_limit && !remote_requests.has_guessed_reply() {
         return outcome;
     }
     if needs.is_empty() {
@@ -118,7 +114,7 @@ pub(crate) fn try_commit(
 }
 
 impl<'a> CommitRequest<'a> {
-    fn decode(self, space: &Keyspace<'_>) -> Result<(Box<RemoteCalls>, &'a [&'a [u8]]), Failure> {
+    fn decode(self, space: &Keyspace<'_>) -> Outcome<(Box<RemoteCalls>, &'a [&'a [u8]])> {
         let mut remote = Box::new(RemoteCalls::new(self.prepared_replies).ok_or(MALFORMED)?);
         if let Some(delegates) = self.prepare_record_slots {
             remote.prepare_record_slots =
@@ -143,7 +139,8 @@ impl CommitAttempt {
         space: &mut Keyspace<'_>,
         step: &TxnStep,
         prepared: &PrepareRecord,
-        (remote, call): (Box<RemoteCalls>, &[&[u8]]),
+        remote: Box<RemoteCalls>,
+        call: &[&[u8]],
     ) -> Self {
         let mut reply = space.new_client_reply(Vec::new());
         space.remote_calls = Some(remote);
@@ -197,7 +194,7 @@ fn commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
     remote: &RemoteCalls,
-    outcome: Result<Reply, Failure>,
+    outcome: Outcome<Reply>,
     reply: &mut Reply,
 ) -> Outcome {
     record_commit(space, transaction, remote.participant_slots(), reply)?;

@@ -4,19 +4,16 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
-use crate::calls::failure::{Failure, owned_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::owned_error;
 use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
+use crate::calls::{Keyspace, Outcome};
 
 /// The reply to a request, or `None` if the target slot has not prepared it yet. Scripts get a guess instead.
 pub(super) type Response = Option<Vec<u8>>;
 
 /// Executes a single-key command in the slot of its key, `words[1]`.
-pub(super) fn run_in_key_slot(
-    space: &mut Keyspace<'_>,
-    words: &[&[u8]],
-) -> Result<Response, Failure> {
+pub(super) fn run_in_key_slot(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Response> {
     run_in_slot_of(space, words[1], words)
 }
 
@@ -24,7 +21,7 @@ pub(super) fn run_in_slot_of(
     space: &mut Keyspace<'_>,
     key: &[u8],
     words: &[&[u8]],
-) -> Result<Response, Failure> {
+) -> Outcome<Response> {
     let slot = Slot::of_key(key);
     if slot == space.slot || space.trial_run_state.is_some() {
         return run_locally(space, words);
@@ -32,7 +29,7 @@ pub(super) fn run_in_slot_of(
     request_from_slot(space, slot, words)
 }
 
-fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Failure> {
+fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Response> {
     let mut reply = space.inner_reply(Vec::new());
     space.call(words, &mut reply)?;
     Ok(Some(reply.into_bytes()))
@@ -40,11 +37,7 @@ fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Fa
 
 /// Executes a request for another slot of the primary slot's group. It runs in the committing log entry, so it need not
 /// be prepared.
-fn run_in_group(
-    space: &mut Keyspace<'_>,
-    slot: Slot,
-    words: &[&[u8]],
-) -> Result<Response, Failure> {
+fn run_in_group(space: &mut Keyspace<'_>, slot: Slot, words: &[&[u8]]) -> Outcome<Response> {
     if space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
@@ -63,7 +56,7 @@ pub(super) fn request_from_slot(
     space: &mut Keyspace<'_>,
     slot: Slot,
     words: &[&[u8]],
-) -> Result<Response, Failure> {
+) -> Outcome<Response> {
     let response = request_keeping_errors(space, slot, words)?;
     if let Some([b'-', text @ .., b'\r', b'\n']) = response.as_deref() {
         return Err(owned_error(String::from_utf8_lossy(text).into_owned()));
@@ -76,18 +69,18 @@ pub(super) fn request_keeping_errors(
     space: &mut Keyspace<'_>,
     slot: Slot,
     args: &[&[u8]],
-) -> Result<Response, Failure> {
-    let slot =
-        match space.remote_calls.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref()) {
-            None => slot,
-            Some(delegates) => match delegates.delegate_of(slot) {
-                None => return Err(space.abort_group_txn_step()),
-                Some(record_slot) if record_slot == delegates.primary() => {
-                    return run_in_group(space, slot, args);
-                }
-                Some(record_slot) => record_slot,
-            },
-        };
+) -> Outcome<Response> {
+    let remote = space.remote_calls.as_ref();
+    let slot = match remote.and_then(|remote| remote.prepare_record_slots.as_ref()) {
+        None => slot,
+        Some(delegates) => match delegates.delegate_of(slot) {
+            None => return Err(space.abort_group_txn_step()),
+            Some(record_slot) if record_slot == delegates.primary() => {
+                return run_in_group(space, slot, args);
+            }
+            Some(record_slot) => record_slot,
+        },
+    };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();
     space.remote_calls.iter_mut().for_each(|remote| remote.request_bytes += bytes);
     space.check_working_memory(0)?;

@@ -3,10 +3,8 @@
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
 
-use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::state::State;
 
 /// Validates a command's arguments by running it on an empty keyspace.

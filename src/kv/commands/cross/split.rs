@@ -15,10 +15,8 @@ use super::transfers::ADD_ELEMENT_REQUEST;
 use super::{dumped_values, multi_slot};
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, WRONG_TYPE};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
 use crate::calls::wait::WaitAttempt;
-use crate::calls::{Args, Handler, Outcome};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply};
 use crate::commands::keys::sort;
 use crate::commands::streams::validate_group_read;
 use crate::commands::strings::mset::MsetArgs;
@@ -105,7 +103,7 @@ pub(crate) fn is_watched_key_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
     token: &[u8],
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     let response =
         space.in_database(0, |space| run_in_slot_of(space, key, &[b"EXEC", b"1", key, token]))?;
     Ok(response.is_none_or(|response| response.starts_with(b"*")))
@@ -167,7 +165,7 @@ fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 /// Returns whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
-fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
+fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Outcome<Option<bool>> {
     let response =
         run_in_key_slot(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
     Ok(response.map(|response| response[1..].trim_ascii_end() == name.as_bytes()))
@@ -247,7 +245,7 @@ fn pop_first_nonempty<const FIRST: usize>(
 }
 
 /// Returns whether the pop should use `key`. A client that was blocked skips keys of the wrong type.
-fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
+fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Outcome<bool> {
     if !space.rules().skips_keys_of_other_types() {
         return Ok(run_in_key_slot(space, &[b"EXISTS", key])?
             .is_some_and(|response| parse_int(&response) > 0));

@@ -12,10 +12,8 @@ use sunstar_store::table::records::{STAGED_DATA_PREFIX, staged_value_name};
 use sunstar_txn::encoding::take_word;
 
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::failure::MALFORMED;
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::notifications;
 
 /// The request `INSTALL key times form value command…`, which stores a value from another slot. `times`: the source
@@ -76,7 +74,7 @@ fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Re
 }
 
 /// Checks that `key` is accessible and unlocked, and parses `all` as the client's command that moves the value.
-fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
+fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Outcome<Args<'a>> {
     space.check_key(key)?;
     space.check_key_lock(key, LockMode::Exclusive)?;
     let command = all.first().and_then(|name| Command::by_name(name));
@@ -89,7 +87,7 @@ fn decode_moved_value(
     space: &mut Keyspace<'_>,
     form: &[u8],
     value: &[u8],
-) -> Result<Option<Entry>, Failure> {
+) -> Outcome<Option<Entry>> {
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),

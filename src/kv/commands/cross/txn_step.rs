@@ -9,10 +9,8 @@ use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
 use super::answers::{reject, write_answer};
 use super::prepared::PrepareRecord;
-use crate::calls::Outcome;
 use crate::calls::key_usage::{KeyUsage, LockBehavior};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::locks::conflicts::{Conflict, LockRequester};
 use crate::locks::queue::QueuePosition;
 use crate::planted::{PlantedBug, is_planted};
@@ -164,12 +162,10 @@ impl TxnStep {
     ) -> Outcome {
         reply.truncate(0);
         match refusal {
-            StepRejection::Locked(it) => reject(
-                space,
-                &Answer::Busy(it.holder_start_time <= self.transaction.since),
-                it,
-                reply,
-            ),
+            StepRejection::Locked(it) => {
+                let is_holder_older = it.holder_start_time <= self.transaction.since;
+                reject(space, &Answer::Busy(is_holder_older), it, reply)
+            }
             StepRejection::ClockBehind => write_answer(reply, &Answer::Busy(false)),
             StepRejection::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
             StepRejection::LargeReply => {

@@ -12,7 +12,8 @@ use sunstar_txn::rehearsal::SlotPayloads;
 
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{MemoryBudget, SizeLimit};
-use crate::calls::keyspace::{CallContext, GroupLogPosition, Keyspace};
+use crate::calls::Keyspace;
+use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::cross::grouped;
 use crate::commands::cross::primary::run_call;
 use crate::commands::dispatch::run_command;

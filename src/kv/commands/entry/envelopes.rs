@@ -4,10 +4,8 @@ use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_txn::Transaction;
 use sunstar_txn::envelope::{LockCall, StepCall};
 
-use crate::calls::Outcome;
 use crate::calls::failure::MALFORMED;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::blocking;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::legacy::slot_locks;

@@ -22,9 +22,8 @@ use crate::api::memory_budget::OutOfMemory;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::inline_args::Arguments;
-use crate::calls::keyspace::{CallContext, GroupLogPosition, Keyspace};
-use crate::calls::reply::Reply;
-use crate::calls::{Outcome, atomicity};
+use crate::calls::keyspace::{CallContext, GroupLogPosition};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::locks::conflicts::Conflict;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
@@ -180,7 +179,7 @@ fn unwrap_envelopes<'a>(
     space: &mut Keyspace<'_>,
     mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
-) -> Result<CallArgs<'a>, Failure> {
+) -> Outcome<CallArgs<'a>> {
     // A chunked upload (`STAGE`) may contain a script source wrapper, so the reverse would allow unbounded nesting.
     if let Some(Envelope::ScriptSources(list, call @ [name, ..])) = *envelope
         && *name != STAGE

@@ -16,9 +16,7 @@ use sunstar_store::table::records::STAGED_DATA_PREFIX;
 
 use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Outcome, atomicity};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::reply_handle;
 

@@ -11,11 +11,9 @@ use self::query::{GeoQuery, read_point, read_unit};
 use self::sphere::Point;
 use super::collections::sorted_sets;
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{Failure, SYNTAX};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::SYNTAX;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, work};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
 pub(super) const fn handler(id: GeoCommand) -> Handler {
     match id {
@@ -48,7 +46,7 @@ fn geoadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         return Err(SYNTAX);
     }
     let scores = places.iter().map(|place| Ok(read_point(place[0], place[1])?.hash().to_string()));
-    let scores = scores.collect::<Result<Vec<_>, Failure>>()?;
+    let scores = scores.collect::<Outcome<Vec<_>>>()?;
     let mut call = [&[b"ZADD", args[1]], options].concat();
     call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
     sorted_sets::zadd(space, Args { command: Id::ZADD.command(), all: &call }, reply)
@@ -108,10 +106,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the scores of positions have 52 bits")]
-fn find_in_area<'a>(
-    index: &'a Collection<'_>,
-    query: &GeoQuery<'_>,
-) -> Result<Vec<Match<'a>>, Failure> {
+fn find_in_area<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Outcome<Vec<Match<'a>>> {
     let (mut found, count) = (Vec::new(), query.results_max.unwrap_or(usize::MAX));
     let Some((centre, area)) = query.centre.zip(query.area.as_ref()) else { return Ok(found) };
     let rank = |score: u64| index.count_below_score(score as f64);

@@ -7,7 +7,7 @@ use sunstar_txn::envelope::CallArgs;
 
 use super::sphere::{Area, Point};
 use crate::calls::arguments::parse_int;
-use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, owned_error, static_error};
+use crate::calls::failure::{NOT_A_FLOAT, SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Outcome, float};
 
 #[derive(Default)]
@@ -44,11 +44,7 @@ impl ReplyOptions {
 }
 
 impl<'a> GeoQuery<'a> {
-    pub(super) fn parse(
-        args: Args<'a>,
-        index: &Collection<'_>,
-        rules: Rules,
-    ) -> Result<Self, Failure> {
+    pub(super) fn parse(args: Args<'a>, index: &Collection<'_>, rules: Rules) -> Outcome<Self> {
         let mut query = Self { rules, ..Self::default() };
         let mut options = &args.all[query.read_positional(args, index)?..];
         while let [option, values @ ..] = options {
@@ -58,11 +54,7 @@ impl<'a> GeoQuery<'a> {
     }
 
     /// Parses the arguments before the options, and returns where the options begin.
-    fn read_positional(
-        &mut self,
-        args: Args<'a>,
-        index: &Collection<'_>,
-    ) -> Result<usize, Failure> {
+    fn read_positional(&mut self, args: Args<'a>, index: &Collection<'_>) -> Outcome<usize> {
         match args.id() {
             Id::GEOSEARCH => Ok(2),
             Id::GEOSEARCHSTORE => {
@@ -88,7 +80,7 @@ impl<'a> GeoQuery<'a> {
         option: &[u8],
         values: CallArgs<'a>,
         index: &Collection<'_>,
-    ) -> Result<usize, Failure> {
+    ) -> Outcome<usize> {
         let option = option.to_ascii_uppercase();
         match (&option[..], values) {
             (b"WITHDIST", _) => self.reply_options.with_distance = true,
@@ -121,7 +113,7 @@ impl<'a> GeoQuery<'a> {
         option: &[u8],
         values: CallArgs<'a>,
         index: &Collection<'_>,
-    ) -> Result<usize, Failure> {
+    ) -> Outcome<usize> {
         match (option, values, &self.area) {
             (b"BYPOLYGON", [count, rest @ ..], _) if !rest.is_empty() && self.allows_polygon() => {
                 self.read_polygon(count, rest)
@@ -182,7 +174,7 @@ impl<'a> GeoQuery<'a> {
     }
 
     /// Parses a polygon, and returns the number of arguments consumed, including the vertex count.
-    fn read_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Result<usize, Failure> {
+    fn read_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Outcome<usize> {
         let count = parse_int(count).ok().and_then(|count| i32::try_from(count).ok());
         let count = usize::try_from(count.ok_or(static_error("ERR invalid number of vertices"))?)
             .unwrap_or(0);
@@ -222,7 +214,7 @@ impl<'a> GeoQuery<'a> {
     }
 }
 
-pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Failure> {
+pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Outcome<Point> {
     let (longitude, latitude) =
         float::parse_strict(longitude).zip(float::parse_strict(latitude)).ok_or(NOT_A_FLOAT)?;
     let point = Some(Point { longitude, latitude }).filter(|point| point.is_valid());
@@ -232,7 +224,7 @@ pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Fai
 }
 
 /// Returns a unit's length in metres.
-pub(super) fn read_unit(unit: &[u8]) -> Result<f64, Failure> {
+pub(super) fn read_unit(unit: &[u8]) -> Outcome<f64> {
     match &unit.to_ascii_lowercase()[..] {
         b"m" => Ok(1.0),
         b"km" => Ok(1_000.0),

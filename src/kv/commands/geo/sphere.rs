@@ -58,10 +58,8 @@ impl Point {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturates")]
     pub(super) fn from_score(score: f64) -> Self {
         let hash = score as u64;
-        Self {
-            longitude: LONGITUDE_AXIS.centre(deinterleave(hash >> 1)),
-            latitude: LATITUDE_AXIS.centre(deinterleave(hash)),
-        }
+        let longitude = LONGITUDE_AXIS.centre(deinterleave(hash >> 1));
+        Self { longitude, latitude: LATITUDE_AXIS.centre(deinterleave(hash)) }
     }
 
     /// Returns the three-dimensional mean of `points`, projected onto the sphere.
@@ -72,10 +70,8 @@ impl Point {
             let (north, level) = libm::sincos(radians(point.latitude));
             [x + level * ahead, y + level * east, z + north]
         });
-        Self {
-            longitude: libm::atan2(y, x) / RADIANS_PER_DEGREE,
-            latitude: libm::atan2(z, libm::hypot(x, y)) / RADIANS_PER_DEGREE,
-        }
+        let longitude = libm::atan2(y, x) / RADIANS_PER_DEGREE;
+        Self { longitude, latitude: libm::atan2(z, libm::hypot(x, y)) / RADIANS_PER_DEGREE }
     }
 
     /// Returns whether the point is in a polygon, by the even-odd rule: a ray to the east crosses an odd number of its
@@ -142,11 +138,9 @@ impl Area {
     /// Returns up to nine disjoint ranges of scores in which to look for the area's points.
     pub(super) fn covering_ranges(&self, centre: Point) -> Vec<Range<u64>> {
         let ([columns, rows], radius) = match *self {
-            Self::Circle { radius } => {
-                (AxisInterval::around_point(centre, (radius, radius)), radius)
-            }
+            Self::Circle { radius } => (AxisInterval::around_point(centre, radius, radius), radius),
             Self::Box { width, height } => (
-                AxisInterval::around_point(centre, (width / 2.0, height / 2.0)),
+                AxisInterval::around_point(centre, width / 2.0, height / 2.0),
                 libm::hypot(width, height) / 2.0,
             ),
             Self::Polygon(ref vertices) => AxisInterval::from_polygon(centre, vertices),
@@ -198,7 +192,7 @@ impl Axis {
 
 impl AxisInterval {
     /// Returns the longitudes and latitudes within `east_m` and `north_m` metres of `centre`.
-    fn around_point(centre: Point, (east_m, north_m): (f64, f64)) -> [Self; 2] {
+    fn around_point(centre: Point, east_m: f64, north_m: f64) -> [Self; 2] {
         let extent = |axis, centre: f64, radius: f64| Self {
             axis,
             centre,

@@ -9,10 +9,8 @@ use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 
 use self::sketch::{REGISTER_COUNT, Sketch, describe_sparse};
-use crate::calls::failure::{Failure, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, work};
+use crate::calls::failure::{owned_error, static_error};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 
 pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
     match id {
@@ -109,7 +107,7 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
+fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Outcome<Sketch<'a>> {
     work::check_limits(keys.len() * MERGE_COST)?;
     meter::charge(REGISTER_SCAN_COST);
     let mut union = decode_sketch(space.look_up_value(keys[0])?)?;
@@ -120,7 +118,7 @@ fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'
     Ok(union)
 }
 
-fn decode_sketch(value: Option<StrRef<'_>>) -> Result<Sketch<'_>, Failure> {
+fn decode_sketch(value: Option<StrRef<'_>>) -> Outcome<Sketch<'_>> {
     // A valid sketch is never stored as a long string, so a long string is decoded as empty and rejected.
     let value = value.map(|text| text.as_short().unwrap_or_default());
     let length = value.map_or(0, <[u8]>::len);

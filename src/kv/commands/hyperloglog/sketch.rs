@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 
+use crate::calls::Outcome;
 use crate::calls::failure::{Failure, static_error};
 
 const INDEX_BITS: u32 = 14;
@@ -41,7 +42,7 @@ pub(super) enum Sketch<'a> {
 impl<'a> Sketch<'a> {
     pub(super) const EMPTY: Self = Self::Sparse(Vec::new());
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Failure> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Outcome<Self> {
         match bytes.split_first_chunk::<HEADER_BYTES>() {
             Some(([b'H', b'Y', b'L', b'L', 0, ..], body)) if body.len() == DENSE_BYTES => {
                 Ok(Self::Dense(Cow::Borrowed(body)))

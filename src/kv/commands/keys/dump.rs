@@ -9,10 +9,8 @@ use sunstar_store::table::Entry;
 
 use super::expiry::ExpiryFormat;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, limit_error, static_error};
-use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 
 /// The bytes that a pending entry of a stream takes while it is dumped.
 const PENDING_ENTRY_BYTES: usize = 128;
@@ -89,7 +87,7 @@ enum DecodedValue {
     Collection(Collection<'static>),
 }
 
-fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
+fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
     /// Bytes that a compressed payload may expand to before cluster version 4.
     const DECODED_BYTES_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = static_error("ERR Bad data format");
@@ -143,7 +141,7 @@ struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
+    fn parse(words: &[&[u8]]) -> Outcome<Self> {
         let ttl_format = ExpiryFormat::InMillis;
         let mut options = Self { replaces_existing: false, ttl_format, access_stats: None };
         let mut words = words.iter();

@@ -4,11 +4,9 @@
 
 use sunstar_commands::Id;
 
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
+use crate::calls::failure::{NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
 use crate::calls::inline_args::Keyword;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The form of an expiry argument: relative or absolute, in seconds or milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +58,7 @@ pub(crate) fn parse_expiry(
     form: ExpiryFormat,
     text: &[u8],
     name: &[u8],
-) -> Result<u64, Failure> {
+) -> Outcome<u64> {
     let number = number::to_i64(text).ok_or(NOT_AN_INTEGER)?;
     let deadline = form.to_deadline(number, space).filter(|_| number > 0);
     // A time before the start of log time is clamped to 1, because 0 would mean no expiry.
@@ -103,7 +101,7 @@ impl ExpireConditions {
         Some(word).filter(|word| word.len() == 2).and_then(|word| Self::parse(&[word]).ok())
     }
 
-    fn parse(words: &[&[u8]]) -> Result<Self, Failure> {
+    fn parse(words: &[&[u8]]) -> Outcome<Self> {
         let mut conditions = Self::default();
         for word in words {
             match &*Keyword::new(word) {

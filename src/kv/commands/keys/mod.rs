@@ -13,9 +13,7 @@ use sunstar_store::table::{Entry, entry_cost, v3_memory_cost};
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
 };
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, number};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
 
 pub(super) const fn handler(id: GenericCommand) -> Handler {
     match id {

@@ -11,9 +11,7 @@ use sunstar_store::string::StrRef;
 
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, float, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
 /// The memory for one element that is being sorted, beside its weight.
 const ELEMENT_OVERHEAD_BYTES: usize = 96;
@@ -76,10 +74,7 @@ pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> boo
 }
 
 /// Returns all keys to which the `BY` and `GET` patterns of a `SORT` expand.
-pub(crate) fn keys_of_patterns(
-    space: &Keyspace<'_>,
-    args: Args<'_>,
-) -> Result<BTreeSet<Vec<u8>>, Failure> {
+pub(crate) fn keys_of_patterns(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<BTreeSet<Vec<u8>>> {
     let (options, source) = (SortOptions::parse(space, args)?, source_collection(space, args[1])?);
     let patterns: Vec<_> = options.by_pattern.into_iter().chain(options.get_patterns).collect();
     work::check_limits(source.len() * patterns.len())?;
@@ -113,7 +108,7 @@ impl TwoStepSort {
         args: Args<'_>,
         is_set: bool,
         count_max: usize,
-    ) -> Result<Option<Self>, Failure> {
+    ) -> Outcome<Option<Self>> {
         let mut options = SortOptions::parse(space, args)?;
         options.force_set_order(space, is_set);
         let is_own = options.is_unsorted || options.by_pattern.is_none();
@@ -135,14 +130,14 @@ impl TwoStepSort {
 
 const BY_NOSORT_ARGS: [&[u8]; 2] = [b"BY", b"nosort"];
 
-fn source_collection<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
+fn source_collection<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Outcome<Collection<'a>> {
     let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
     let sortable = entry.collection().filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream));
     sortable.ok_or(WRONG_TYPE)
 }
 
 impl<'a> SortOptions<'a> {
-    fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
@@ -186,7 +181,7 @@ impl<'a> SortOptions<'a> {
         &self,
         space: &Keyspace<'_>,
         source: &'c Collection<'_>,
-    ) -> Result<Vec<&'c [u8]>, Failure> {
+    ) -> Outcome<Vec<&'c [u8]>> {
         let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
         let (len, window) = (source.len(), self.limit_range(source.len()));
         if self.is_unsorted {
@@ -224,7 +219,7 @@ impl<'a> SortOptions<'a> {
     }
 }
 
-fn parse_weight(weight: Option<&[u8]>) -> Result<f64, Failure> {
+fn parse_weight(weight: Option<&[u8]>) -> Outcome<f64> {
     sunstar_meter::charge(weight.map_or(0, <[u8]>::len) as u64 / 4);
     match weight {
         None | Some([]) => Ok(0.0),
@@ -234,11 +229,7 @@ fn parse_weight(weight: Option<&[u8]>) -> Result<f64, Failure> {
 }
 
 /// Checks that all keys of a pattern are accessible. In a single-slot call, its hash tag must end before the `*`.
-fn check_pattern<'a>(
-    pattern: &'a [u8],
-    space: &Keyspace<'_>,
-    option: &str,
-) -> Result<&'a [u8], Failure> {
+fn check_pattern<'a>(pattern: &'a [u8], space: &Keyspace<'_>, option: &str) -> Outcome<&'a [u8]> {
     let is_confined = split_once(pattern, b"*").is_none_or(|(prefix, _)| {
         let tag = split_once(prefix, b"{").and_then(|(_, rest)| split_once(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot

@@ -6,9 +6,7 @@ use sunstar_commands::Id;
 
 use super::slot_range::{all_slots, check_entry_limit, entries_in_range};
 use super::slots;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Runs `FLUSHDB` or `FLUSHALL` as older cluster versions do: limited by the total number of table entries, and leaving

@@ -19,9 +19,7 @@ use self::slots::{SCANNED_KEYS_MAX, ScanArgs, key_count, live_keys};
 use crate::calls::arguments::is_arg;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, work};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The limit on keys that a flush in a transaction removes one by one. Beyond it, or without memory for the journal,
@@ -121,10 +119,7 @@ fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Ou
 }
 
 /// Returns the slots that the next step of a slot-by-slot `SCAN` covers, and their total entry count.
-pub(super) fn next_scan_slots(
-    space: &Keyspace<'_>,
-    args: Args<'_>,
-) -> Result<(Vec<Slot>, u64), Failure> {
+pub(super) fn next_scan_slots(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<(Vec<Slot>, u64)> {
     let (cursor, search) =
         (slots::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);

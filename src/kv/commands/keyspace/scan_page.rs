@@ -7,11 +7,9 @@ use sunstar_base::decimal::Decimal;
 use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::slots::ScanArgs;
-use crate::calls::failure::{Failure, static_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::static_error;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Outcome, work};
+use crate::calls::{Keyspace, Outcome, Reply, work};
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
@@ -31,7 +29,7 @@ impl<'a> ScanPage<'a> {
         space: &'a Keyspace<'_>,
         cursor: u64,
         search: &ScanArgs<'_>,
-    ) -> Result<Self, Failure> {
+    ) -> Outcome<Self> {
         let end = space.slot_range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
         let (tables, mut left, mut keys) = (space.tables(), to_usize(search.count), Vec::new());
         let (first, mut position) = split_cursor(cursor);
@@ -61,7 +59,7 @@ impl<'a> ScanPage<'a> {
     }
 }
 
-pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Failure> {
+pub(crate) fn parse_cursor(text: &[u8]) -> Outcome<u64> {
     sunstar_commands::cursor::parse_strict(text).ok_or(static_error("ERR invalid cursor"))
 }
 

@@ -4,15 +4,11 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::slots::{ScanArgs, live_keys};
 use crate::calls::failure::{Failure, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Outcome, work};
+use crate::calls::{Keyspace, Outcome, Reply, work};
 
 /// Returns the slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by
 /// pattern would miss keys.
-pub(super) fn all_slots(
-    space: &Keyspace<'_>,
-) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
+pub(super) fn all_slots(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Slot> + use<>> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
     let numbers = match &space.slot_range {
         Some(range) => range.start().number()..range.end().number() + 1,

@@ -7,10 +7,8 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
 use crate::calls::arguments::{is_arg, is_no_values_option};
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number, work};
+use crate::calls::failure::{NOT_AN_INTEGER, SYNTAX, static_error};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 use crate::locks::conflicts::has_prepared_writes;
 
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
@@ -28,7 +26,7 @@ pub(crate) struct ScanArgs<'a> {
 
 impl<'a> ScanArgs<'a> {
     /// Parses `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(crate) fn parse(words: &[&'a [u8]], rules: Rules) -> Result<Self, Failure> {
+    pub(crate) fn parse(words: &[&'a [u8]], rules: Rules) -> Outcome<Self> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -142,7 +140,7 @@ pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     Ok(())
 }
 
-pub(crate) fn parse_cursor(text: &[u8]) -> Result<u32, Failure> {
+pub(crate) fn parse_cursor(text: &[u8]) -> Outcome<u32> {
     let cursor = number::parse_u64(text).and_then(|cursor| u32::try_from(cursor).ok());
     cursor.ok_or(static_error("ERR invalid cursor"))
 }

@@ -8,9 +8,7 @@ use sunstar_store::indexes::LockMode;
 use super::execute::execute;
 use crate::api::command::Operation;
 use crate::calls::failure::{MALFORMED, limit_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Outcome, atomicity};
+use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 
 /// The base cost of one operation in metered instructions, excluding the per-byte cost.
 const OPERATION_BASE_COST: u64 = 60;

@@ -5,9 +5,7 @@ use sunstar_commands::Id;
 
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{NOT_AN_INTEGER, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 use crate::commands::cross::all_slots;
 
 /// Executes a gateway command that the command table allows in scripts.

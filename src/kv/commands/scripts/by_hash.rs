@@ -5,7 +5,7 @@ use std::rc::Rc;
 use sunstar_base::sources::{self, Name};
 
 use crate::calls::failure::{Failure, MALFORMED, static_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::{Keyspace, Outcome};
 use crate::state::sources::script_sha1;
 
 /// The error for an unknown script in a call uploaded in chunks, which [`has_missing_source`] cannot check first.
@@ -23,7 +23,7 @@ pub(crate) fn has_missing_source(space: &Keyspace<'_>, call: &[u8]) -> bool {
 }
 
 /// Makes the script sources listed in `list` available to the running call, and caches the new ones.
-pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
+pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Outcome {
     let mut new = Vec::new();
     for (name, included) in sources::read(list) {
         sunstar_meter::charge_bytes(20, included.len());

@@ -6,7 +6,7 @@
 use sunstar_lua::LimitIncrease;
 use sunstar_meter as meter;
 
-use crate::calls::keyspace::Keyspace;
+use crate::calls::Keyspace;
 
 /// The bytes of Lua memory needed per byte of a command's reply, if the reply's elements are short.
 const MEMORY_PER_REPLY_BYTE: u64 = 10;

@@ -15,9 +15,7 @@ use sunstar_lua::LimitIncrease;
 use super::credit::ScriptCredit;
 use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
 use crate::calls::failure::{Failure, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, atomicity};
+use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
 
 const NON_LOCAL_KEY_ERROR: &str =
     "ERR Script attempted to access a non local key in a cluster node";
@@ -81,11 +79,8 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
         }
         let grown =
             u64::try_from(self.space.tables().v3_memory_bytes() - bytes_before).unwrap_or(0);
-        if self.space.rules().meters_calls() {
-            0
-        } else {
-            work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION
-        }
+        let bytes = grown + out.len() as u64;
+        if self.space.rules().meters_calls() { 0 } else { work + bytes / BYTES_PER_INSTRUCTION }
     }
 
     fn reply_max(&self) -> Option<usize> {

@@ -6,8 +6,7 @@ use sunstar_base::limits::{CALL_MAX, DATABASES, VALUE_MAX};
 use sunstar_commands::{Flags, Id};
 
 use crate::calls::failure::{Failure, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keyspace::next_scan_slots;
 
 /// The estimated cost of a simple command, in Lua instructions.

@@ -19,9 +19,7 @@ use sunstar_store::encoding::content_hash;
 use self::credit::ScriptCredit;
 use self::host::ScriptHost;
 use crate::calls::failure::{Failure, SYNTAX, limit_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::script_activity::ScriptStopTime;
 

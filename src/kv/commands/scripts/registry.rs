@@ -11,9 +11,7 @@ use sunstar_store::encoding::content_hash;
 use sunstar_store::table::records::LIBRARIES_RECORD;
 
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The records that map SHA-1 to source: one for `SCRIPT LOAD`, and one for `EVAL`.
 const LOADED_SCRIPTS_RECORD: &[u8] = b"$loaded";
@@ -70,11 +68,8 @@ pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
         }
         [subcommand @ (b"DELETE" | b"DISCARD"), name] => edit_libraries(space, &[], |all| {
             let removed = all.extract_if(.., |library| library[0] == name).count();
-            if removed > 0 || subcommand == b"DISCARD" {
-                Ok(())
-            } else {
-                Err(static_error("ERR Library not found"))
-            }
+            let is_done = removed > 0 || subcommand == b"DISCARD";
+            if is_done { Ok(()) } else { Err(static_error("ERR Library not found")) }
         })?,
         [b"LOAD", policy, library] => {
             let library = decode_library(library)?;
@@ -185,7 +180,7 @@ fn stored_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
     space.record(LIBRARIES_RECORD).map_or(&[], |record| record.value())
 }
 
-fn decode_library(bytes: &[u8]) -> Result<Library<'_>, Failure> {
+fn decode_library(bytes: &[u8]) -> Outcome<Library<'_>> {
     arguments_of(bytes).filter(|parts| parts.len() > 2).ok_or(SYNTAX)
 }
 

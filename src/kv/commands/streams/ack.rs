@@ -8,9 +8,7 @@ use super::lookup::{self, truncate_for_error};
 use super::options::{parse_u64, take_value};
 use crate::calls::arguments::{at_least, is_arg};
 use crate::calls::failure::{Failure, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 pub(super) fn xack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = space.modify_collection(args[1], Stream, |stream| {
@@ -60,7 +58,7 @@ struct NackOptions<'a> {
 }
 
 impl<'a> NackOptions<'a> {
-    fn parse(words: &'a [&'a [u8]]) -> Result<Self, Failure> {
+    fn parse(words: &'a [&'a [u8]]) -> Outcome<Self> {
         let (mut release, mut rest) = (Self::default(), &words[1..]);
         match words[0] {
             mode if is_arg(mode, "SILENT") => release.is_silent = true,

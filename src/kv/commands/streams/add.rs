@@ -10,9 +10,7 @@ use super::options::{AddTrimOptions, parse_u64};
 use super::trim;
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (options, fields) = AddTrimOptions::parse(args, space.rules())?;

@@ -9,10 +9,8 @@ use super::lookup::{self, truncate_for_error};
 use super::options::take_value;
 use super::{ids, replies};
 use crate::calls::arguments::{CollectionEnd, at_least, is_arg};
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number, work};
+use crate::calls::failure::{SYNTAX, owned_error, static_error};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 
 /// How many pending entries `XAUTOCLAIM` looks at for each that it may return.
 const AUTOCLAIM_SCAN_FACTOR: usize = 10;
@@ -83,7 +81,7 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
 }
 
 impl ClaimOptions {
-    fn from_args(args: Args<'_>) -> Result<Self, Failure> {
+    fn from_args(args: Args<'_>) -> Outcome<Self> {
         let min_idle_ms = number::to_i64(args[4]).ok_or_else(|| {
             let name = args.command.name.to_ascii_uppercase();
             owned_error(format!("ERR Invalid min-idle-time argument for {name}"))
@@ -120,7 +118,7 @@ impl ClaimOptions {
     }
 
     /// Parses the options of `XAUTOCLAIM`, and returns its count.
-    fn read_count(&mut self, mut rest: &[&[u8]]) -> Result<usize, Failure> {
+    fn read_count(&mut self, mut rest: &[&[u8]]) -> Outcome<usize> {
         const BAD_COUNT: &str = "ERR COUNT must be > 0";
         let mut count = DEFAULT_COUNT;
         while let Some(word) = rest.split_off_first() {

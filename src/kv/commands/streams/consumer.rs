@@ -6,8 +6,7 @@ use sunstar_store::collection::{
 };
 
 use super::lookup::{check_name_length, emit_event};
-use crate::calls::failure::Failure;
-use crate::calls::keyspace::Keyspace;
+use crate::calls::{Keyspace, Outcome};
 
 pub(super) struct GroupConsumer {
     pub(super) group: StreamGroup,
@@ -23,7 +22,7 @@ impl GroupConsumer {
         [key, group_name, name]: [&[u8]; 3],
         group: StreamGroup,
         work: impl FnOnce(&mut Self, &mut Collection<'_>) -> T,
-    ) -> Result<T, Failure> {
+    ) -> Outcome<T> {
         check_name_length(name)?;
         let (seen_ms, rules) = (space.unix_ms(), space.rules());
         let (is_new, result) = space.modify_collection(key, Stream, |stream| {

@@ -11,9 +11,7 @@ use super::options::{DeletePolicy, take_value};
 use super::references::GroupReferences;
 use crate::calls::arguments::at_least;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The per-ID reply codes of `XDELEX` and `XACKDEL`.
 const REPLY_NOT_FOUND: i64 = -1;
@@ -68,7 +66,7 @@ pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     Ok(())
 }
 
-fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(DeletePolicy, &'a [&'a [u8]]), Failure> {
+fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Outcome<(DeletePolicy, &'a [&'a [u8]])> {
     const WRONG_ID_COUNT: Failure =
         static_error("ERR The `numids` parameter must match the number of arguments");
     let (mut policy, mut ids) = (None, None);

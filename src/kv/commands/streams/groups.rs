@@ -10,9 +10,7 @@ use super::options::take_value;
 use super::{ids, replies};
 use crate::calls::arguments::{is_arg, parse_int};
 use crate::calls::failure::{Failure, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 const KEY_REQUIRED_ERROR: Failure = static_error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
@@ -132,20 +130,17 @@ struct GroupOptions {
 }
 
 impl GroupOptions {
-    fn parse(args: Args<'_>) -> Result<Self, Failure> {
+    fn parse(args: Args<'_>) -> Outcome<Self> {
         let (mut options, mut rest) = (Self::default(), &args[5..]);
         while let Some(word) = rest.split_off_first() {
             if is_arg(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
                 options.creates_stream = true;
             } else if let Some(count) = take_value(word, "ENTRIESREAD", &mut rest) {
-                options.entries_read = match parse_int(count)? {
-                    ..-1 => {
-                        return Err(static_error(
-                            "ERR value for ENTRIESREAD must be positive or -1",
-                        ));
-                    }
-                    count => count.try_into().ok(),
-                };
+                let count = parse_int(count)?;
+                if count < -1 {
+                    return Err(static_error("ERR value for ENTRIESREAD must be positive or -1"));
+                }
+                options.entries_read = count.try_into().ok();
             } else {
                 return Err(bad_subcommand(args));
             }
@@ -158,7 +153,7 @@ impl GroupOptions {
         &self,
         stream: &Collection<'_>,
         args: Args<'_>,
-    ) -> Result<(StreamId, Option<u64>), Failure> {
+    ) -> Outcome<(StreamId, Option<u64>)> {
         let counters = stream.lag_counters();
         let last = match (args[4], args.id()) {
             // Only repeated options can produce more than 8 arguments.

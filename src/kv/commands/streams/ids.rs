@@ -4,7 +4,7 @@ use sunstar_rdb::StreamId;
 
 use crate::calls::arguments::CollectionEnd;
 use crate::calls::failure::{Failure, owned_error, static_error};
-use crate::calls::work;
+use crate::calls::{Outcome, work};
 
 const INVALID_ID: Failure =
     static_error("ERR Invalid stream ID specified as stream command argument");
@@ -20,7 +20,7 @@ pub(super) enum NewId {
 }
 
 impl NewId {
-    pub(super) fn parse(text: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn parse(text: &[u8]) -> Outcome<Self> {
         match text {
             b"*" => Ok(Self::Auto),
             [ms @ .., b'-', b'*'] => parse_id_part(ms).map(Self::AutoSequence),
@@ -29,7 +29,7 @@ impl NewId {
     }
 
     /// Returns the ID for a new entry, given the stream's `last` ID and the current time.
-    pub(super) fn resolve(self, last: StreamId, unix_ms: u64) -> Result<StreamId, Failure> {
+    pub(super) fn resolve(self, last: StreamId, unix_ms: u64) -> Outcome<StreamId> {
         let next = last.next().ok_or(static_error(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
@@ -45,18 +45,18 @@ impl NewId {
 }
 
 /// Parses `ms-sequence`, or `ms` with the default sequence.
-pub(super) fn parse(text: &[u8], default_sequence: u64) -> Result<StreamId, Failure> {
+pub(super) fn parse(text: &[u8], default_sequence: u64) -> Outcome<StreamId> {
     let mut numbers = text.splitn(2, |&byte| byte == b'-').map(parse_id_part);
     let ms = numbers.next().ok_or(INVALID_ID)??;
     Ok(StreamId::new(ms, numbers.next().unwrap_or(Ok(default_sequence))?))
 }
 
-pub(super) fn parse_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
+pub(super) fn parse_all(texts: &[&[u8]]) -> Outcome<Vec<StreamId>> {
     texts.iter().map(|text| parse(text, 0)).collect()
 }
 
 /// Parses one end of an ID range into an inclusive bound.
-pub(super) fn parse_bound(text: &[u8], end: CollectionEnd) -> Result<StreamId, Failure> {
+pub(super) fn parse_bound(text: &[u8], end: CollectionEnd) -> Outcome<StreamId> {
     let (name, sequence, inward) = match end {
         CollectionEnd::First => ("start", 0, 1),
         CollectionEnd::Last => ("end", u64::MAX, -1),
@@ -72,7 +72,7 @@ pub(super) fn parse_bound(text: &[u8], end: CollectionEnd) -> Result<StreamId, F
     }
 }
 
-fn parse_id_part(text: &[u8]) -> Result<u64, Failure> {
+fn parse_id_part(text: &[u8]) -> Outcome<u64> {
     work::charge_parsing(text);
     str::from_utf8(text.trim_ascii_start()).ok().and_then(|it| it.parse().ok()).ok_or(INVALID_ID)
 }

@@ -5,12 +5,10 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, LagCounters, StreamGroup};
 
 use super::lookup::{NO_KEY_ERROR, bad_subcommand, group_of_subcommand};
-use super::{replies, trim};
+use super::replies::{write_entry, write_id, write_number};
+use super::trim;
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
-use crate::calls::failure::Failure;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The default `COUNT` of `XINFO STREAM FULL`: the number of entries in each list of the reply.
 const DEFAULT_FULL_COUNT: usize = 10;
@@ -27,10 +25,7 @@ pub(super) fn xinfo_consumers(
     for (name, consumer) in group.consumers(&stream) {
         reply.map(4);
         field_name("name", reply).checked_bulk(name)?;
-        replies::write_number(
-            group.owned_count(&stream, consumer.id),
-            field_name("pending", reply),
-        );
+        write_number(group.owned_count(&stream, consumer.id), field_name("pending", reply));
         field_name("idle", reply).integer(elapsed(consumer.seen_ms));
         field_name("inactive", reply).integer(consumer.active_ms.map_or(-1, elapsed));
     }
@@ -45,7 +40,7 @@ pub(super) fn xinfo_groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
         reply.map(6);
         field_name("name", reply).checked_bulk(name)?;
         field_name("consumers", reply).count(group.consumer_count(&stream));
-        replies::write_number(group.pending_count(&stream), field_name("pending", reply));
+        write_number(group.pending_count(&stream), field_name("pending", reply));
         write_group_progress(&counters, &group, reply);
     }
     Ok(())
@@ -68,21 +63,21 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     };
     let (counters, blocks) = (stream.lag_counters(), trim::estimated_node_count(&stream));
     reply.map(if count.is_some() { 9 } else { 10 });
-    replies::write_number(counters.length, field_name("length", reply));
+    write_number(counters.length, field_name("length", reply));
     field_name("radix-tree-keys", reply).count(blocks);
     field_name("radix-tree-nodes", reply).count(blocks + 1);
-    replies::write_id(counters.header.last_id, field_name("last-generated-id", reply));
-    replies::write_id(counters.header.max_deleted_id, field_name("max-deleted-entry-id", reply));
-    replies::write_number(counters.entries_added(), field_name("entries-added", reply));
-    replies::write_id(counters.first_id, field_name("recorded-first-entry-id", reply));
-    if let Some(count) = count {
-        return FullInfoWriter { stream: &stream, lag_counters: counters, entries_max: count }
+    write_id(counters.header.last_id, field_name("last-generated-id", reply));
+    write_id(counters.header.max_deleted_id, field_name("max-deleted-entry-id", reply));
+    write_number(counters.entries_added(), field_name("entries-added", reply));
+    write_id(counters.first_id, field_name("recorded-first-entry-id", reply));
+    if let Some(entries_max) = count {
+        return FullInfoWriter { stream: &stream, lag_counters: counters, entries_max }
             .write(reply);
     }
     field_name("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
         match stream.entries_in(stream.entry_ranks(), reverse).next() {
-            Some(entry) => replies::write_entry(entry, field_name(name, reply))?,
+            Some(entry) => write_entry(entry, field_name(name, reply))?,
             None => field_name(name, reply).null(),
         }
     }
@@ -102,7 +97,7 @@ impl FullInfoWriter<'_> {
         let (stream, ranks) = (self.stream, self.stream.entry_ranks());
         field_name("entries", reply).array(ranks.len().min(self.entries_max));
         let mut entries = stream.entries_in(ranks, false).take(self.entries_max);
-        entries.try_for_each(|entry| replies::write_entry(entry, reply))?;
+        entries.try_for_each(|entry| write_entry(entry, reply))?;
         field_name("groups", reply).array(stream.group_count());
         stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
     }
@@ -114,18 +109,18 @@ impl FullInfoWriter<'_> {
         reply.map(7 + usize::from(released > 0));
         field_name("name", reply).checked_bulk(name)?;
         write_group_progress(&self.lag_counters, group, reply);
-        replies::write_number(group.pending_count(stream), field_name("pel-count", reply));
+        write_number(group.pending_count(stream), field_name("pel-count", reply));
         if released > 0 {
-            replies::write_number(released, field_name("nacked-count", reply));
+            write_number(released, field_name("nacked-count", reply));
         }
         let pending = || group.pending_from_id(stream, StreamId::ZERO).take(self.entries_max);
         field_name("pending", reply).array(pending().count());
         for (id, delivery) in pending() {
             reply.array(4);
-            replies::write_id(id, reply);
+            write_id(id, reply);
             reply.checked_bulk(group.consumer_name(stream, delivery.owner))?;
-            replies::write_number(delivery.time_ms, reply);
-            replies::write_number(delivery.count, reply);
+            write_number(delivery.time_ms, reply);
+            write_number(delivery.count, reply);
             work::check_limits(0)?;
         }
         field_name("consumers", reply).array(group.consumer_count(stream));
@@ -141,12 +136,9 @@ impl FullInfoWriter<'_> {
         let stream = self.stream;
         reply.map(5);
         field_name("name", reply).checked_bulk(name)?;
-        replies::write_number(consumer.seen_ms, field_name("seen-time", reply));
+        write_number(consumer.seen_ms, field_name("seen-time", reply));
         field_name("active-time", reply).integer(consumer.active_ms.map_or(-1, u64::cast_signed));
-        replies::write_number(
-            group.owned_count(stream, consumer.id),
-            field_name("pel-count", reply),
-        );
+        write_number(group.owned_count(stream, consumer.id), field_name("pel-count", reply));
         let owned =
             || group.pending_ids(stream, consumer.id, StreamId::ZERO).take(self.entries_max);
         field_name("pending", reply).array(owned().count());
@@ -154,20 +146,20 @@ impl FullInfoWriter<'_> {
             let (time_ms, count) =
                 group.delivery(stream, id).map_or((0, 0), |it| (it.time_ms, it.count));
             reply.array(3);
-            replies::write_id(id, reply);
-            replies::write_number(time_ms, reply);
-            replies::write_number(count, reply);
+            write_id(id, reply);
+            write_number(time_ms, reply);
+            write_number(count, reply);
             reply.check_size().and_then(|()| work::check_limits(0))
         })
     }
 }
 
-fn existing_stream<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Result<Collection<'s>, Failure> {
+fn existing_stream<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Outcome<Collection<'s>> {
     Some(space.look_up_collection(args[2], Stream)?).filter(|it| !it.is_empty()).ok_or(NO_KEY_ERROR)
 }
 
 fn write_group_progress(counters: &LagCounters, group: &StreamGroup, reply: &mut Reply) {
-    replies::write_id(group.last_id, field_name("last-delivered-id", reply));
+    write_id(group.last_id, field_name("last-delivered-id", reply));
     let read = group.entries_read.map(u64::cast_signed);
     for (name, number) in [("entries-read", read), ("lag", counters.lag(group))] {
         match number {

@@ -6,8 +6,7 @@ use sunstar_base::signal::no_consumer_group;
 use sunstar_store::collection::{Collection, StreamGroup};
 
 use crate::calls::failure::{Failure, owned_error, static_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome};
 
 pub(super) const NO_KEY_ERROR: Failure = static_error("ERR no such key");
 
@@ -28,18 +27,12 @@ pub(super) fn suppress_event(space: &mut Keyspace<'_>) {
 }
 
 /// Looks up the consumer group named by the arguments `COMMAND key group …`.
-pub(super) fn consumer_group(
-    stream: &Collection<'_>,
-    args: Args<'_>,
-) -> Result<StreamGroup, Failure> {
+pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Outcome<StreamGroup> {
     stream.group(args[2]).ok_or_else(|| no_group_error([args[1], args[2]], ""))
 }
 
 /// Looks up the consumer group named by the arguments `CONTAINER SUBCOMMAND key group …`.
-pub(super) fn group_of_subcommand(
-    stream: &Collection<'_>,
-    args: Args<'_>,
-) -> Result<StreamGroup, Failure> {
+pub(super) fn group_of_subcommand(stream: &Collection<'_>, args: Args<'_>) -> Outcome<StreamGroup> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(truncate_for_error);
         owned_error(no_consumer_group(format_args!(

@@ -51,7 +51,7 @@ impl DeletePolicy {
 
 impl AddTrimOptions {
     /// Parses the options, and also returns the arguments after the ID.
-    pub(super) fn parse(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
+    pub(super) fn parse(args: Args<'_>, rules: Rules) -> Outcome<(Self, &[&[u8]])> {
         let (mut options, mut rest, adds) =
             (Self::default(), &args.all[2..], args.id() == Id::XADD);
         while options.id.is_none()
@@ -103,7 +103,7 @@ impl AddTrimOptions {
     }
 }
 
-pub(super) fn parse_u64(text: &[u8], if_negative: &'static str) -> Result<usize, Failure> {
+pub(super) fn parse_u64(text: &[u8], if_negative: &'static str) -> Outcome<usize> {
     usize::try_from(parse_int(text)?).map_err(|_| static_error(if_negative))
 }
 

@@ -7,13 +7,10 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, ConsumerId, Delivery, StreamGroup};
 
 use super::consumer::is_idle;
-use super::lookup;
-use super::{ids, replies};
+use super::{ids, lookup, replies};
 use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::failure::SYNTAX;
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The optional arguments of `XPENDING`: `[IDLE ms] start end count [consumer]`.
 struct PendingFilter<'a> {
@@ -71,11 +68,8 @@ fn write_summary(
     replies::write_id(last, reply);
     let mut owners = Vec::new();
     if rules.searches_pending_entries() {
-        owners.extend(
-            group
-                .pending_per_consumer(stream)
-                .map(|(id, count)| (group.consumer_name(stream, id), count)),
-        );
+        let counts = group.pending_per_consumer(stream);
+        owners.extend(counts.map(|(id, count)| (group.consumer_name(stream, id), count)));
         work::sort_by(&mut owners, Ord::cmp);
     } else {
         let all =
@@ -91,7 +85,7 @@ fn write_summary(
 }
 
 impl<'a> PendingFilter<'a> {
-    fn parse(words: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn parse(words: &[&'a [u8]]) -> Outcome<Self> {
         let (min_idle_ms, rest) = match words {
             _ if !(3..=6).contains(&words.len()) => return Err(SYNTAX),
             [word, idle, rest @ ..] if is_arg(word, "IDLE") => (parse_int(idle)?, rest),
@@ -99,10 +93,8 @@ impl<'a> PendingFilter<'a> {
         };
         let [first_id, last_id, entries_max, rest @ ..] = rest else { return Err(SYNTAX) };
         let entries_max = abs_usize(parse_int(entries_max)?.max(0));
-        let (first_id, last_id) = (
-            ids::parse_bound(first_id, CollectionEnd::First)?,
-            ids::parse_bound(last_id, CollectionEnd::Last)?,
-        );
+        let first_id = ids::parse_bound(first_id, CollectionEnd::First)?;
+        let last_id = ids::parse_bound(last_id, CollectionEnd::Last)?;
         Ok(Self { min_idle_ms, first_id, last_id, entries_max, consumer: rest.first().copied() })
     }
 

@@ -4,9 +4,8 @@ use sunstar_commands::Id;
 
 use super::options::take_value;
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::failure::{SYNTAX, owned_error, static_error};
+use crate::calls::{Args, Keyspace, Outcome, number};
 use crate::commands::collections::pops::deadline_after;
 
 /// The approximate reply size limit without `COUNT`. Otherwise a reader that is far behind could never catch up.
@@ -26,7 +25,7 @@ pub(super) struct ReadQuery<'a> {
 }
 
 impl<'a> ReadQuery<'a> {
-    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let (mut query, mut rest) = (Self { limit: usize::MAX, ..Self::default() }, &args.all[1..]);
         while !matches!(rest, [word, _, ..] if is_arg(word, "STREAMS")) {
             query.read_option(space, args.id(), &mut rest)?;

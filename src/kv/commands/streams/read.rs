@@ -10,10 +10,8 @@ use super::query::ReadQuery;
 use super::{ids, replies};
 use crate::calls::arguments::{CollectionEnd, abs_usize, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, WaitCondition};
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The size at which `XREAD` stops if its reply must fit a frame. One more entry of 1 MiB (1.5 in RESP) still fits.
 const SINGLE_FRAME_REPLY_BYTES: usize = 448 << 10;
@@ -27,10 +25,8 @@ pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(super) fn xrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
-    let (first, last) = (
-        ids::parse_bound(first, CollectionEnd::First)?,
-        ids::parse_bound(last, CollectionEnd::Last)?,
-    );
+    let first = ids::parse_bound(first, CollectionEnd::First)?;
+    let last = ids::parse_bound(last, CollectionEnd::Last)?;
     for option in args[4..].chunks(2) {
         match *option {
             [word, value] if is_arg(word, "COUNT") => count = abs_usize(parse_int(value)?.max(0)),
@@ -98,7 +94,7 @@ fn stream_and_position<'s>(
     space: &'s Keyspace<'_>,
     query: &ReadQuery<'_>,
     at: usize,
-) -> Result<(Collection<'s>, StreamId), Failure> {
+) -> Outcome<(Collection<'s>, StreamId)> {
     if let Some(&position) = space.stream_positions.get(at) {
         // Treat a key of the wrong type as empty, so that an already blocked client keeps waiting.
         let stream = space.collection(query.keys[at], Stream);

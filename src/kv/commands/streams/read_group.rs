@@ -15,10 +15,8 @@ use super::lookup::{check_name_length, no_group_error};
 use super::query::ReadQuery;
 use super::{ids, replies};
 use crate::calls::failure::{Failure, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
 use crate::calls::wait::{WaitAttempt, WaitCondition};
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 const NO_GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
@@ -60,9 +58,7 @@ pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
                 work::check_limits(0)?;
             }
             // If a stream is listed twice, the second read must see the effects of the first.
-            shares[unmarked..at]
-                .iter()
-                .try_for_each(|share| reader.record_delivery(space, share))?;
+            shares[unmarked..at].iter().try_for_each(|it| reader.record_delivery(space, it))?;
             (unmarked, shares[at].group) = (at, reader.find_group(space, shares[at].key)?);
         }
         streams += usize::from(reader.select_entries(space, &mut shares[at], &mut found)?);
@@ -109,7 +105,7 @@ pub(crate) fn validate_group_read(
 }
 
 impl<'a> GroupReader<'a> {
-    fn from_args(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    fn from_args(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let query = ReadQuery::parse(space, args)?;
         let no_group = static_error("ERR Missing GROUP option for XREADGROUP");
         let [group, consumer] = query.group_and_consumer.ok_or(no_group)?;
@@ -123,7 +119,7 @@ impl<'a> GroupReader<'a> {
         space: &Keyspace<'_>,
         key: &'a [u8],
         id: &[u8],
-    ) -> Result<StreamRead<'a>, Failure> {
+    ) -> Outcome<StreamRead<'a>> {
         Ok(StreamRead {
             key,
             group: self.find_group(space, key)?,
@@ -136,7 +132,7 @@ impl<'a> GroupReader<'a> {
         })
     }
 
-    fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<StreamGroup, Failure> {
+    fn find_group(&self, space: &Keyspace<'_>, key: &[u8]) -> Outcome<StreamGroup> {
         let group = space.look_up_collection(key, Stream)?.group(self.group);
         group.ok_or_else(|| no_group_error([key, self.group], NO_GROUP_ERROR_SUFFIX))
     }
@@ -147,7 +143,7 @@ impl<'a> GroupReader<'a> {
         space: &mut Keyspace<'_>,
         share: &mut StreamRead<'_>,
         found: &mut Reply,
-    ) -> Result<bool, Failure> {
+    ) -> Outcome<bool> {
         if self.query.claim_idle_ms.is_some() && !share.group.is_sorted_by_time() {
             space.modify_collection(share.key, Stream, |stream| {
                 share.group.sort_by_time(stream);
@@ -177,17 +173,15 @@ impl<'a> GroupReader<'a> {
         after: StreamId,
         share: &mut StreamRead<'_>,
     ) -> Outcome {
-        let Some((consumer, first)) = share.group.consumer(stream, self.consumer).zip(after.next())
-        else {
-            return Ok(());
-        };
+        let Some(consumer) = share.group.consumer(stream, self.consumer) else { return Ok(()) };
+        let Some(first) = after.next() else { return Ok(()) };
         let mut entries = stream.entry_finder();
         let mut owned = share.group.pending_ids(stream, consumer.id, first);
         while self.has_reply_capacity(share)
             && let Some(id) = owned.next()
         {
             let fields = entries.fields(id);
-            share.write((id, fields), None)?;
+            share.write(id, fields, None)?;
             share.redelivered_ids.extend(fields.map(|_| id));
         }
         Ok(())
@@ -208,7 +202,7 @@ impl<'a> GroupReader<'a> {
             }
             if let Some(fields) = entries.fields(id) {
                 let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
-                share.write((id, Some(fields)), Some([idle_ms, count]))?;
+                share.write(id, Some(fields), Some([idle_ms, count]))?;
                 share.redelivered_ids.push(id);
             }
         }
@@ -220,8 +214,7 @@ impl<'a> GroupReader<'a> {
         while self.has_reply_capacity(share)
             && let Some(entry) = newer.next()
         {
-            share
-                .write((entry.id, Some(entry.fields)), self.query.claim_idle_ms.map(|_| [0, 0]))?;
+            share.write(entry.id, Some(entry.fields), self.query.claim_idle_ms.map(|_| [0, 0]))?;
             share.new.push(entry.id);
         }
         Ok(())
@@ -235,29 +228,25 @@ impl<'a> GroupReader<'a> {
     }
 
     fn record_delivery(&self, space: &mut Keyspace<'_>, share: &StreamRead<'_>) -> Outcome {
-        GroupConsumer::update(
-            space,
-            [share.key, self.group, self.consumer],
-            share.group,
-            |member, stream| {
-                let delivery = member.first_delivery();
-                member.group.update(stream, &share.redelivered_ids, &mut |_, _, old| {
-                    old.map_or(PendingUpdate::Keep, |old| redelivery_update(old, delivery))
-                });
-                if !share.new.is_empty() {
-                    if self.query.no_ack {
-                        stream.mark_entries_skipped(member.group.last_id);
-                    }
-                    let counters = stream.lag_counters();
-                    share.new.iter().for_each(|&id| counters.advance_group(&mut member.group, id));
+        let names = [share.key, self.group, self.consumer];
+        GroupConsumer::update(space, names, share.group, |member, stream| {
+            let delivery = member.first_delivery();
+            member.group.update(stream, &share.redelivered_ids, &mut |_, _, old| {
+                old.map_or(PendingUpdate::Keep, |old| redelivery_update(old, delivery))
+            });
+            if !share.new.is_empty() {
+                if self.query.no_ack {
+                    stream.mark_entries_skipped(member.group.last_id);
                 }
-                let pending = if self.query.no_ack { &[][..] } else { &share.new };
-                member.group.update(stream, pending, &mut |_, _, _| PendingUpdate::Set(delivery));
-                if share.after_id.is_none() && share.redelivered_ids.len() + pending.len() > 0 {
-                    member.mark_active();
-                }
-            },
-        )
+                let counters = stream.lag_counters();
+                share.new.iter().for_each(|&id| counters.advance_group(&mut member.group, id));
+            }
+            let pending = if self.query.no_ack { &[][..] } else { &share.new };
+            member.group.update(stream, pending, &mut |_, _, _| PendingUpdate::Set(delivery));
+            if share.after_id.is_none() && share.redelivered_ids.len() + pending.len() > 0 {
+                member.mark_active();
+            }
+        })
     }
 }
 
@@ -265,7 +254,8 @@ impl StreamRead<'_> {
     /// Writes an entry. With `CLAIM`, `past` holds its idle time and delivery count, which are written too.
     fn write(
         &mut self,
-        (id, fields): (StreamId, Option<EntryFields<'_>>),
+        id: StreamId,
+        fields: Option<EntryFields<'_>>,
         past: Option<[u64; 2]>,
     ) -> Outcome {
         let reply = &mut self.entries;
@@ -278,7 +268,7 @@ impl StreamRead<'_> {
     }
 }
 
-fn parse_history_start(id: &[u8]) -> Result<Option<StreamId>, Failure> {
+fn parse_history_start(id: &[u8]) -> Outcome<Option<StreamId>> {
     match id {
         b">" => Ok(None),
         b"$" | b"+" => Err(owned_error(format!(

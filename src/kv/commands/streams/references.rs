@@ -8,7 +8,6 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, LagCounters, StreamGroup};
 
 use super::options::DeletePolicy;
-use crate::calls::failure::Failure;
 use crate::calls::{Outcome, work};
 
 /// The consumer groups that a removal policy has to consult or update.
@@ -24,10 +23,8 @@ impl GroupReferences {
         let under = |wanted| {
             if policy == wanted { stream.groups().map(|it| it.1).collect() } else { Vec::new() }
         };
-        Self {
-            protecting_groups: under(DeletePolicy::Acknowledged),
-            groups_to_clean: under(DeletePolicy::DeleteReferences),
-        }
+        let protecting_groups = under(DeletePolicy::Acknowledged);
+        Self { protecting_groups, groups_to_clean: under(DeletePolicy::DeleteReferences) }
     }
 
     /// Returns whether a consumer group has yet to read or acknowledge the entry `id`.
@@ -42,7 +39,7 @@ impl GroupReferences {
         end: usize,
         count: usize,
         rules: Rules,
-    ) -> Result<Vec<StreamId>, Failure> {
+    ) -> Outcome<Vec<StreamId>> {
         let read =
             self.protecting_groups.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
         let (start, unread) = (stream.entry_ranks().start, stream.rank_after_id(read));
@@ -88,7 +85,7 @@ impl GroupReferences {
         first: StreamId,
         count: usize,
         found: &mut Vec<StreamId>,
-    ) -> Result<usize, Failure> {
+    ) -> Outcome<usize> {
         let pending_of =
             |group: &StreamGroup| group.pending_from_id(stream, first).map(|it| it.0).peekable();
         let mut pending: Vec<_> = self.protecting_groups.iter().map(pending_of).collect();

@@ -3,8 +3,7 @@
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{EntryFields, EntryFinder, StreamEntry};
 
-use crate::calls::Outcome;
-use crate::calls::reply::Reply;
+use crate::calls::{Outcome, Reply};
 
 pub(super) fn write_id(id: StreamId, reply: &mut Reply) {
     reply.bulk(id.write_text(&mut [0; StreamId::TEXT_MAX]));

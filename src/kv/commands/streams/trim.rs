@@ -13,10 +13,7 @@ use sunstar_store::collection::{Collection, EntryFields, StreamHeader};
 use super::lookup::suppress_event;
 use super::options::{AddTrimOptions, DeletePolicy, TrimThreshold};
 use super::references::GroupReferences;
-use crate::calls::failure::Failure;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`, and of `LIMIT`.
 const BLOCK_ENTRIES: usize = 100;
@@ -53,7 +50,7 @@ pub(super) fn trim_stream(
     stream: &mut Collection<'_>,
     options: &AddTrimOptions,
     rules: Rules,
-) -> Result<usize, Failure> {
+) -> Outcome<usize> {
     let Some(keep) = options.threshold else { return Ok(0) };
     let all = stream.entry_ranks();
     let (excess, limit) = (excess_entry_count(stream, &all, keep), trim_limit(options));
@@ -115,7 +112,7 @@ pub(super) fn legacy_trim_range(stream: &Collection<'_>, options: &AddTrimOption
 pub(super) fn checked_legacy_trim_range(
     stream: &Collection<'_>,
     options: &AddTrimOptions,
-) -> Result<Range<usize>, Failure> {
+) -> Outcome<Range<usize>> {
     let excess = legacy_trim_range(stream, options);
     work::check_trim_work_limits(stream, excess.len()).map(|()| excess)
 }

@@ -6,10 +6,8 @@ use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 use twox_hash::XxHash3_64;
 
-use crate::calls::failure::{Failure, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, work};
+use crate::calls::failure::{static_error, wrong_arity};
+use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The length of a value's digest, in hexadecimal digits.
 const DIGEST_DIGITS: usize = 16;
@@ -38,7 +36,7 @@ impl Comparison {
 
     /// Returns whether the comparison is true. A missing value equals nothing. As in Redis, only a digest's length is
     /// checked, and only if there is a value.
-    pub(super) fn holds(self, value: Option<StrRef<'_>>, operand: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn holds(self, value: Option<StrRef<'_>>, operand: &[u8]) -> Outcome<bool> {
         let is_equal = match value {
             None => false,
             Some(value) if !self.by_digest => value.equals(operand),
@@ -83,7 +81,7 @@ pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 }
 
 /// XXH3 of 64 bits without a seed, which clients can compute too.
-fn digest_of(value: StrRef<'_>) -> Result<String, Failure> {
+fn digest_of(value: StrRef<'_>) -> Outcome<String> {
     let mut hasher = XxHash3_64::new();
     for block in value.blocks(0..value.len()) {
         meter::charge(block.len() as u64 / BYTES_PER_INSTRUCTION);

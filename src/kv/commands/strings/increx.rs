@@ -6,11 +6,9 @@ use std::ops::RangeInclusive;
 use sunstar_store::string::StrRef;
 
 use super::store::store_string;
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::number::{self, Decimal};
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 
 /// The sentinel for infinity: greater than any decimal and than the default bounds.
@@ -60,7 +58,7 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 impl<'a> Options<'a> {
-    fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+    fn read(words: &[&'a [u8]]) -> Outcome<Self> {
         let (mut options, mut words) = (Self::default(), words.iter().copied());
         while let Some(word) = words.next() {
             let mut operand = || words.next().ok_or(SYNTAX);
@@ -91,7 +89,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn bounds(&self, kind: NumberKind) -> Result<RangeInclusive<i128>, Failure> {
+    fn bounds(&self, kind: NumberKind) -> Outcome<RangeInclusive<i128>> {
         let (least, greatest) = match kind {
             NumberKind::Integer => (i64::MIN.into(), i64::MAX.into()),
             NumberKind::Decimal => (1 - INFINITY, INFINITY - 1),
@@ -105,7 +103,7 @@ impl<'a> Options<'a> {
     }
 
     /// Returns the key's new expiry, if it is to get one.
-    fn expiry(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Option<u64>, Failure> {
+    fn expiry(&self, space: &Keyspace<'_>, key: &[u8]) -> Outcome<Option<u64>> {
         match self.expiry_option {
             None if self.keeps_expiry => Err(static_error("ERR ENX flag requires an expiration")),
             None => Ok(None),
@@ -119,7 +117,7 @@ impl<'a> Options<'a> {
 
 impl NumberKind {
     /// Parses a number of this kind. `role`: what an error calls the number.
-    fn parse(self, text: &[u8], role: &str) -> Result<i128, Failure> {
+    fn parse(self, text: &[u8], role: &str) -> Outcome<i128> {
         let (number, expected) = match self {
             Self::Integer => (number::to_i64(text).map(i128::from), "an integer or out of range"),
             Self::Decimal if number::is_infinite(text) => {
@@ -130,7 +128,7 @@ impl NumberKind {
         number.ok_or_else(|| owned_error(format!("ERR {role} is not {expected}")))
     }
 
-    fn text(self, number: i128) -> Result<String, Failure> {
+    fn text(self, number: i128) -> Outcome<String> {
         match self {
             Self::Integer if i64::try_from(number).is_ok() => Ok(number.to_string()),
             Self::Integer => Err(static_error("ERR applied increment would overflow")),
@@ -141,7 +139,7 @@ impl NumberKind {
     }
 }
 
-fn require_finite(number: i128, role: &str) -> Result<i128, Failure> {
+fn require_finite(number: i128, role: &str) -> Outcome<i128> {
     if number.abs() == INFINITY {
         return Err(owned_error(format!("ERR {role} cannot be Infinity")));
     }

@@ -1,10 +1,8 @@
 //! The longest common subsequence of two values: `LCS`.
 
 use crate::calls::arguments::parse_int;
-use crate::calls::failure::{Failure, SYNTAX, static_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::failure::{SYNTAX, static_error, static_limit};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The limit on byte pairs that `LCS` compares. Reaching it takes about 10 ms and 16 MiB.
 const TABLE_CELLS_MAX: usize = 4 << 20;
@@ -18,7 +16,7 @@ struct Options {
 }
 
 impl Options {
-    fn read(words: &[&[u8]]) -> Result<Self, Failure> {
+    fn read(words: &[&[u8]]) -> Outcome<Self> {
         let (mut options, mut words) = (Self::default(), words.iter());
         while let Some(word) = words.next() {
             match &word.to_ascii_uppercase()[..] {

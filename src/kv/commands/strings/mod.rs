@@ -17,9 +17,7 @@ use self::options::{Options, SetCondition};
 use self::store::store_string;
 use super::keys::expiry::{ExpiryFormat, parse_expiry};
 use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, number};
+use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
 
 pub(super) const fn handler(id: StringCommand) -> Handler {
     match id {
@@ -167,19 +165,19 @@ fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let start = number::to_i64(args[2]).ok_or(NOT_AN_INTEGER)?;
     let end = number::to_i64(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
-    let range = resolve_range((start, end), value.len());
+    let range = resolve_range(start, end, value.len());
     reply.bulk_range(value, range.map_or(0..0, |(first, last)| first..last + 1));
     Ok(())
 }
 
 /// Resolves `start` and `end` to inclusive indexes into `length` items. Negative values count from the end. Returns
 /// `None` if the range is empty.
-pub(super) fn resolve_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
-    if start < 0 && end < 0 && start > end { None } else { clamped_range((start, end), length) }
+pub(super) fn resolve_range(start: i64, end: i64, length: usize) -> Option<(usize, usize)> {
+    if start < 0 && end < 0 && start > end { None } else { clamped_range(start, end, length) }
 }
 
 /// Like [`resolve_range`], but clamps both indexes before comparing them, so two indexes before the start select index 0.
-pub(super) fn clamped_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
+pub(super) fn clamped_range(start: i64, end: i64, length: usize) -> Option<(usize, usize)> {
     let count = i64::try_from(length).expect("fits into memory");
     let from_end = |at: i64| if at < 0 { at.saturating_add(count).max(0) } else { at };
     let (first, last) = (from_end(start), from_end(end).min(count - 1));

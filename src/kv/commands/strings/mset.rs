@@ -6,10 +6,8 @@ use sunstar_store::slots::PREFETCH_BATCH;
 use super::options::{Options, SetCondition};
 use super::store::store_string;
 use crate::calls::arguments::abs_usize;
-use crate::calls::failure::{Failure, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::failure::{static_error, wrong_arity};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The maximum expiry, because `TTL` and related commands compute with signed numbers.
 const EXPIRY_MS_MAX: u64 = i64::MAX.cast_unsigned();
@@ -44,7 +42,7 @@ pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 impl<'a> MsetArgs<'a> {
-    pub(crate) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    pub(crate) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let id = args.id();
         let (pairs, options) = if id == Id::MSETEX {
             let count = number::to_i64(args[1]).filter(|it| (1..=i32::MAX.into()).contains(it));

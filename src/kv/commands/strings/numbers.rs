@@ -4,10 +4,8 @@ use sunstar_commands::Id;
 use sunstar_store::string::StrRef;
 
 use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, static_error};
-use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// Handles `INCR`, `DECR`, `INCRBY` and `DECRBY`.
 pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

@@ -3,10 +3,9 @@
 use sunstar_commands::Id;
 
 use super::comparison::Comparison;
-use crate::calls::Args;
-use crate::calls::failure::{Failure, SYNTAX};
+use crate::calls::failure::SYNTAX;
 use crate::calls::inline_args::Keyword;
-use crate::calls::keyspace::Keyspace;
+use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,11 +29,7 @@ pub(super) enum SetCondition {
 
 impl<'a> Options<'a> {
     /// Parses the options from argument `first` on. If an option is repeated, the last value wins.
-    pub(super) fn parse(
-        space: &Keyspace<'_>,
-        args: Args<'a>,
-        first: usize,
-    ) -> Result<Self, Failure> {
+    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>, first: usize) -> Outcome<Self> {
         let (mut options, mut words) = (Self::default(), args.all[first..].iter().copied());
         let (is_set, stores) = (args.id() == Id::SET, args.id() != Id::GETEX);
         while let Some(word) = words.next() {
@@ -52,9 +47,8 @@ impl<'a> Options<'a> {
                     options.expiry = Some((form, [word, words.next().ok_or(SYNTAX)?]));
                 }
                 name if is_set && space.rules().has_newer_options() => {
-                    options.set_condition(SetCondition::ValueComparison(
-                        Comparison::parse(name).ok_or(SYNTAX)?,
-                    ))?;
+                    let comparison = Comparison::parse(name).ok_or(SYNTAX)?;
+                    options.set_condition(SetCondition::ValueComparison(comparison))?;
                     options.comparison_operand = words.next().ok_or(SYNTAX)?;
                 }
                 _ => return Err(SYNTAX),
@@ -63,12 +57,12 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn set_condition(&mut self, condition: SetCondition) -> Result<(), Failure> {
+    fn set_condition(&mut self, condition: SetCondition) -> Outcome {
         if *self.condition.get_or_insert(condition) == condition { Ok(()) } else { Err(SYNTAX) }
     }
 
     /// Returns the expiry in log time, if one is given. `name`: the command's name, for an error.
-    pub(super) fn expiry(&self, space: &Keyspace<'_>, name: &[u8]) -> Result<Option<u64>, Failure> {
+    pub(super) fn expiry(&self, space: &Keyspace<'_>, name: &[u8]) -> Outcome<Option<u64>> {
         self.expiry.map(|(form, [_, number])| parse_expiry(space, form, number, name)).transpose()
     }
 }

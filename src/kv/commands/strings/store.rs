@@ -1,6 +1,6 @@
 //! Stores a string together with its TTL.
 
-use crate::calls::keyspace::Keyspace;
+use crate::calls::Keyspace;
 
 /// Sets a key with `expiry`, or removes it if that has passed. Without `expiry`, the old TTL is kept only if `keeps`.
 #[inline]

@@ -52,11 +52,8 @@ const COMMAND_TEMPLATES: &[&str] = &[
 ];
 
 fn random_command(random: &mut fastrand::Rng) -> Vec<u8> {
-    let template = if random.u16(..400) == 0 {
-        "FLUSHSLOT"
-    } else {
-        random.choice(COMMAND_TEMPLATES).unwrap()
-    };
+    let flushes = random.u16(..400) == 0;
+    let template = if flushes { "FLUSHSLOT" } else { random.choice(COMMAND_TEMPLATES).unwrap() };
     call_of(template.split(' ').map(|word| match word.as_bytes() {
         [b'N'] => random.u32(1..40).to_string(),
         [b'V'] => {
@@ -144,10 +141,8 @@ fn an_undone_transaction_leaves_no_trace() {
             let expected = "-EXECABORT Transaction discarded because of: string";
             assert!(reply.starts_with(expected), "{reply}");
             assert_eq!(host.fingerprint(), before, "seed {seed}, round {round}");
-            assert_eq!(
-                (host.machine.take_notifications(), host.machine.take_wakeups()),
-                (vec![], vec![])
-            );
+            assert_eq!(host.machine.take_notifications(), []);
+            assert_eq!(host.machine.take_wakeups(), []);
             let changes = host.machine.take_key_changes();
             assert!(changes.iter().all(|it| *it == sunstar_base::Change::Any), "{changes:?}");
             drop(snapshot);
@@ -202,11 +197,8 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
     let endless = script_call("while true do end");
-    let answers = TestHost::with_limits(SMALL_LIMITS).apply_with_growth_limit(
-        0,
-        true,
-        &[call_op(&endless); 2],
-    );
+    let mut host = TestHost::with_limits(SMALL_LIMITS);
+    let answers = host.apply_with_growth_limit(0, true, &[call_op(&endless); 2]);
     assert!(reply_text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 

@@ -104,9 +104,8 @@ fn commands_for_strings_leave_a_collection_alone() {
         assert_eq!(host.send(&command.replace('@', "{t}a")), WRONG_TYPE, "{command}");
     }
     let swap = Operation::CompareAndSet { key, expected: None, value: b"x" };
-    for operation in
-        [swap, Operation::Append { key, value: b"x" }, Operation::Increment { key, delta: 1 }]
-    {
+    let append = Operation::Append { key, value: b"x" };
+    for operation in [swap, append, Operation::Increment { key, delta: 1 }] {
         assert_eq!(host.apply(operation).status, Status::WrongType);
     }
     host.clone_via_snapshot().assert_replies(
@@ -143,9 +142,8 @@ fn commands_over_a_limit_fail_without_effect() {
     // From cluster version 4 on, the work meter limits a command's time, so the element limits only bound its memory.
     host.machine.raise_cluster_version(ClusterVersion::FOURTH);
     assert_eq!(host.send(&format!("SUNIONSTORE {{t}}u{}", " {t}s".repeat(501))), ":1000");
-    assert!(
-        host.send(&format!("SUNION{}", " {t}s".repeat(4_001))).starts_with("-ERR too much work")
-    );
+    let reply = host.send(&format!("SUNION{}", " {t}s".repeat(4_001)));
+    assert!(reply.starts_with("-ERR too much work"));
     assert!(host.send("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
 }
 

@@ -129,9 +129,8 @@ fn each_group_serves_its_longest_waiter() {
     host.assert_replies(
         "XPENDING {t}s g - + 9 => *1 *4 $3 1-0 $1 c :0 :1\nXGROUP DESTROY {t}s g => :1",
     );
-    assert!(
-        matches!(&take_unblocked_replies(&mut host)[..], [reply] if reply.starts_with("-NOGROUP"))
-    );
+    let replies = take_unblocked_replies(&mut host);
+    assert!(matches!(&replies[..], [reply] if reply.starts_with("-NOGROUP")));
 }
 
 #[test]

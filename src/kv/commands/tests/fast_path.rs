@@ -106,9 +106,8 @@ fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
         try_execute(host.machine.tables_mut(), slot(), &call).is_some()
     };
     assert!(is_direct(Some(1), "{t}a") && is_direct(None, "{t}free"));
-    assert!(
-        !is_direct(Some(1), "{t}b") && !is_direct(None, "{t}a") && !is_direct(Some(3), "{t}free")
-    );
+    assert!(!is_direct(Some(1), "{t}b") && !is_direct(None, "{t}a"));
+    assert!(!is_direct(Some(3), "{t}free"));
 }
 
 #[test]

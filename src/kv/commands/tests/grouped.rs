@@ -234,10 +234,8 @@ fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
             host.run_in_key_slot(words);
         }
         let step = [Step::Hold.grouped(&transaction(5), &params), call_of([encode_all(&[read])])];
-        StepTimes::from_answer(&host.step(other(), &step.concat()))
-            .unwrap()
-            .validity
-            .expired_before_lock()
+        let answer = host.step(other(), &step.concat());
+        StepTimes::from_answer(&answer).unwrap().validity.expired_before_lock()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
         assert!(is_invalid(ClusterVersion::NEWEST, read), "{read}");

@@ -41,8 +41,7 @@ fn the_longest_key_keeps_its_database_in_snapshots_and_pieces() {
     let (host, mut sizes) = (host.clone_via_snapshot(), Default::default());
     host.machine.add_database_sizes(&mut sizes);
     assert_eq!((sizes[4], sizes[15]), ((1, 1), (0, 0)));
-    let (mut content, export) =
-        (SlotContent::new(slot()), host.machine.export_slot(slot()).unwrap());
+    let (mut content, export) = (SlotContent::new(slot()), host.export());
     content.apply(&export.all_chunks(Index::ZERO).next_piece(1 << 20).unwrap()).unwrap();
     assert!(content.strings(4).eq([(key.as_bytes(), b"1".into(), 10_000)]));
 }

@@ -118,9 +118,8 @@ fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(
     };
     assert!(state_machine_commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
     for seed in seeds_from_env() {
-        for row in state_machine_commands()
-            .filter(|row| wanted(row) && is_named(row) && form.supports(row))
-        {
+        let commands = state_machine_commands();
+        for row in commands.filter(|row| wanted(row) && is_named(row) && form.supports(row)) {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
                 let case_seed = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
@@ -205,9 +204,7 @@ fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Inj
     let mut faults = ResourceLimit::random_variants(random).map(InjectedFault::LowLimit).to_vec();
     for key in keys.clone() {
         states.extend(UNUSABLE_STATES.map(|setup| (with(key, setup), None)));
-        faults.extend(
-            KEY_ACCESS_FAULTS.map(|access_fault| InjectedFault::BlockedKey(key, access_fault)),
-        );
+        faults.extend(KEY_ACCESS_FAULTS.map(|fault| InjectedFault::BlockedKey(key, fault)));
     }
     for fault in faults {
         let setup = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(KeySetup::Populated);

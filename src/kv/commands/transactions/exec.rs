@@ -16,9 +16,7 @@ use sunstar_store::indexes::LockMode;
 use super::watch::{is_unchanged, release_watch};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, static_error, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, atomicity, named_keys, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity, named_keys, number};
 use crate::commands::cross::split;
 use crate::planted::{PlantedBug, is_planted};
 

@@ -36,9 +36,7 @@ use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, owned_error, static_error, static_limit, unknown_subcommand,
     wrong_arity,
 };
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The validity period of a session token, in milliseconds of log time.
 const TOKEN_TTL_MS: u64 = 24 * 3_600_000;
@@ -198,14 +196,13 @@ fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcom
 
 /// Returns whether `ONCE` would skip its command, because the session is invalid or `sequence` is invalid or not new.
 pub(crate) fn would_skip_command(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
-    number::parse_u64(sequence).filter(|_| token_expiry(space, token).is_ok()).is_none_or(
-        |sequence| {
-            let record = SessionReplyCache::load(space, token);
-            record.is_closed
-                || sequence <= record.sequence_floor
-                || record.replies.iter().any(|it| it.0 == sequence)
-        },
-    )
+    let sequence = number::parse_u64(sequence).filter(|_| token_expiry(space, token).is_ok());
+    sequence.is_none_or(|sequence| {
+        let record = SessionReplyCache::load(space, token);
+        record.is_closed
+            || sequence <= record.sequence_floor
+            || record.replies.iter().any(|it| it.0 == sequence)
+    })
 }
 
 /// Returns whether untrusted bytes are a valid `ONCE` record.
@@ -214,7 +211,7 @@ pub(crate) fn is_valid_record(bytes: &[u8]) -> bool {
 }
 
 /// Returns a token's expiry time. Fails if the token is invalid or has expired.
-fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
+fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Outcome<u64> {
     let mut parts = token.split(|&byte| byte == b'-');
     let mut part = || parts.next().and_then(number::parse_u64);
     let (Some(opened), Some(_group), Some(_number), None) = (part(), part(), part(), parts.next())

@@ -16,10 +16,8 @@
 use sunstar_base::scope::database_of;
 use sunstar_store::slots::WatchMark;
 
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, wrong_arity};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::failure::{NOT_AN_INTEGER, wrong_arity};
+use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The version token of a key that was changed in the same log entry that watches it. It never matches.
 const NEVER_MATCHING_VERSION: &str = "-";
@@ -66,10 +64,7 @@ pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 
 /// Handles `UNWATCH`: ends the watch for each pair of key and version token.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (pairs, rest) = args[1..].as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(wrong_arity(args[0]));
-    }
+    let (pairs, []) = args[1..].as_chunks::<2>() else { return Err(wrong_arity(args[0])) };
     for [key, token] in pairs {
         release_watch(space, key, token);
     }
@@ -89,11 +84,7 @@ pub(super) fn release_watch(space: &mut Keyspace<'_>, key: &[u8], response: &[u8
 }
 
 /// Returns whether a key still has the version token `response`.
-pub(crate) fn is_unchanged(
-    space: &mut Keyspace<'_>,
-    key: &[u8],
-    response: &[u8],
-) -> Result<bool, Failure> {
+pub(crate) fn is_unchanged(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) -> Outcome<bool> {
     // A token for a missing key from before the upgrade is compared by the rules of cluster version 1.
     if space.has_watch_marks() && response != LEGACY_ABSENT_TOKEN {
         let token =

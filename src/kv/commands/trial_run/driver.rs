@@ -23,7 +23,7 @@ use super::run::{Trial, empty_state, keyspace_on};
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED, static_limit};
 use crate::calls::named_keys::visit_keys;
-use crate::calls::{atomicity, work};
+use crate::calls::{Outcome, atomicity, work};
 use crate::commands::cross::primary::run_call;
 use crate::planted::{PlantedBug, is_planted};
 
@@ -155,11 +155,8 @@ impl fmt::Debug for TrialRun {
 fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
     let (list, call) = sources::split(call).unwrap_or((&[], call));
     let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
-    let mut script = RunInput {
-        args: arguments_of(call).unwrap_or_default(),
-        script_sources,
-        known_keys: Vec::new(),
-    };
+    let args = arguments_of(call).unwrap_or_default();
+    let mut script = RunInput { args, script_sources, known_keys: Vec::new() };
     link.0.borrow_mut().has_multiple_clients =
         matches!(Envelope::read(&script.args), Some(Envelope::MultiClientCalls(_)));
     visit_keys(&script.args, &mut |key| {
@@ -185,14 +182,13 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
 }
 
 /// Makes slots free the previous attempt's temporary key copies. A round trip carries only one request per slot.
-fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
+fn release_scratch_copies(link: &GatewayLink) -> Outcome {
     link.key_copy_leases().end_commit_plan_leases();
     let mut left = link.key_copy_leases().release();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
-        link.await_gateway(Cue::Ask(
-            left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect(),
-        ))?;
+        let one_per_slot = left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect();
+        link.await_gateway(Cue::Ask(one_per_slot))?;
     }
     Ok(())
 }
@@ -200,7 +196,7 @@ fn release_scratch_copies(link: &GatewayLink) -> Result<(), Failure> {
 /// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
 fn validate_and_commit(
     TrialRunState { mut run, calls_at_commit: mut commit_calls, .. }: TrialRunState,
-    reply: Result<Vec<u8>, Failure>,
+    reply: Outcome<Vec<u8>>,
     number: u32,
 ) -> bool {
     let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
@@ -232,7 +228,7 @@ fn validate_and_commit(
 
 impl RunInput<'_> {
     /// Makes one attempt at running the script or transaction. The result is an error only if it exceeds a limit.
-    fn run(&self, mut run: Trial) -> (TrialRunState, Result<Vec<u8>, Failure>) {
+    fn run(&self, mut run: Trial) -> (TrialRunState, Outcome<Vec<u8>>) {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
         let (mut copies, free_bytes) =
@@ -264,7 +260,7 @@ impl RunInput<'_> {
     }
 
     /// Performs the first round trip, which fetches the known keys and determines the run's timestamp.
-    fn fetch_known_keys(&self, run: &mut Trial) -> Result<(), Failure> {
+    fn fetch_known_keys(&self, run: &mut Trial) -> Outcome {
         let config = &run.groups.config;
         let slots: Vec<Slot> = match &config.slot_ranges {
             Some(ranges) => ranges.firsts().collect(),

@@ -8,7 +8,8 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 
-use crate::calls::failure::{Failure, limit_error, owned_error};
+use crate::calls::Outcome;
+use crate::calls::failure::{limit_error, owned_error};
 use crate::commands::cross::prepared::ExecutionContext;
 
 /// A gateway's queries about a slot's committed keys. `FETCH key bytes` and `CHECK key` return a [`KeySummary`].
@@ -39,7 +40,7 @@ pub(super) const CACHE_REPLY_CALL: &[u8] = b"REMEMBER";
 /// The approximate size in bytes of each chunk in which a large value is transferred.
 pub(super) const VALUE_CHUNK_BYTES: usize = 512 << 10;
 
-pub(super) type Response = Result<Vec<u8>, Failure>;
+pub(super) type Response = Outcome<Vec<u8>>;
 
 /// The header of a request (`ASK`) that carries a trial run's queries from the gateway to a slot.
 #[derive(Clone, Copy)]

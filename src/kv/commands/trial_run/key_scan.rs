@@ -15,11 +15,9 @@ use sunstar_txn::rehearsal::Cue;
 use super::format::{QUERY_LIST_KEYS, QUERY_RUN_COMMAND};
 use super::participants::{Queries, ReadSource, encode_query};
 use super::run::{Trial, empty_state};
-use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::MALFORMED;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::cross::all_slots::merge_range_replies;
 use crate::commands::cross::replies::parse_strings;
 use crate::commands::keyspace::scan_page;
@@ -149,11 +147,8 @@ impl KeyScanState {
         if self.listed_keys.is_empty() || run.knows_key(keys[0]) {
             return Ok(());
         }
-        let Some(at) =
-            self.listed_keys.iter().take(LISTED_KEY_SEARCH_MAX).position(|it| it == keys[0])
-        else {
-            return Ok(());
-        };
+        let mut candidates = self.listed_keys.iter().take(LISTED_KEY_SEARCH_MAX);
+        let Some(at) = candidates.position(|it| it == keys[0]) else { return Ok(()) };
         self.listed_keys.drain(..at);
         run.evict_keys(2 * LOCAL_KEY_COPIES_MAX);
         let buffered = self.buffer.iter().map(|(_, key)| key);
@@ -164,7 +159,7 @@ impl KeyScanState {
 }
 
 /// Returns the first slot of each locked range. If none are locked, aborts the run so that it restarts with the locks.
-fn require_locked_ranges(run: &Trial) -> Result<Vec<sunstar_base::Slot>, Failure> {
+fn require_locked_ranges(run: &Trial) -> Outcome<Vec<sunstar_base::Slot>> {
     match &run.groups.config.slot_ranges {
         Some(ranges) => Ok(ranges.firsts().collect()),
         None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),

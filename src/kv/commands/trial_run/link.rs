@@ -8,6 +8,7 @@ use sunstar_meter as meter;
 use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 
 use super::leases::KeyCopyLeases;
+use crate::calls::Outcome;
 use crate::calls::failure::Failure;
 
 /// The memory that a trial run may always use, so ordinary calls run however full the gateway is.
@@ -52,7 +53,7 @@ pub(super) struct GatewayLink(pub(super) Rc<RefCell<LinkState>>);
 
 impl GatewayLink {
     /// Suspends the run until the gateway has performed `request`.
-    pub(super) fn await_gateway(&self, request: Cue) -> Result<SlotPayloads, Failure> {
+    pub(super) fn await_gateway(&self, request: Cue) -> Outcome<SlotPayloads> {
         self.0.borrow_mut().request = Some(request);
         meter::pause();
         let mut mailbox = self.0.borrow_mut();

@@ -22,10 +22,9 @@ use super::participants::encode_query;
 use super::run::{Trial, empty_state};
 use super::value_transfer::{ValueLocation, remove_source, store_value, transfer_value};
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{DatabaseKey, Keyspace};
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, float};
+use crate::calls::failure::MALFORMED;
+use crate::calls::keyspace::DatabaseKey;
+use crate::calls::{Args, Keyspace, Outcome, Reply, float};
 use crate::commands::cross::replies::{parse_int, parse_strings, skip_line};
 use crate::commands::cross::split::is_nonlocal_sort;
 use crate::commands::keys::sort;
@@ -144,9 +143,8 @@ impl MultiSlotExecutor<'_> {
     /// Runs a `SORT` of a large key. With `LIMIT`, the key's slot selects the elements, so only those are transferred.
     fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
         let is_set = self.run_on_key(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
-        let Some(halves) =
-            sort::TwoStepSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?
-        else {
+        let halves = sort::TwoStepSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?;
+        let Some(halves) = halves else {
             return self.fetch_and_execute(&[args[1]], targets, args, reply);
         };
         let [select, finish] = [&halves.select_command, &halves.finish_command]
@@ -247,9 +245,8 @@ impl MultiSlotExecutor<'_> {
         let mut found = Collection::new(kind);
         for chunk in members.chunks(MEMBER_LOOKUPS_MAX) {
             let response = self.run_on_key(self.database, &[&[name, key], chunk].concat())?;
-            for (member, line) in
-                chunk.iter().zip(skip_line(&response).split(|&byte| byte == b'\n'))
-            {
+            let lines = skip_line(&response).split(|&byte| byte == b'\n');
+            for (member, line) in chunk.iter().zip(lines) {
                 add_member(&mut found, member, line.trim_ascii_end())?;
             }
             self.keyspace().check_result_limits(&found)?;
@@ -268,7 +265,7 @@ fn is_key_written(entry: Option<&Entry>) -> bool {
 }
 
 /// Adds a member to `found` if the reply of `SMISMEMBER` or `ZMSCORE` says that it exists.
-fn add_member(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Result<(), Failure> {
+fn add_member(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Outcome {
     match response {
         b":1" => _ = found.add(member),
         [b',', score @ ..] => {

@@ -18,7 +18,7 @@ use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
 use crate::calls::memory::to_usize;
 use crate::calls::remote::request_digest;
-use crate::calls::work;
+use crate::calls::{Outcome, work};
 use crate::commands::cross::prepared::ExecutionContext;
 
 /// The instructions charged per round trip, which ends infinite loops over new keys. The charge is higher while all
@@ -244,7 +244,7 @@ impl Participants {
         &mut self,
         slot: Slot,
         queries: Vec<u8>,
-    ) -> Result<(Vec<Response>, (u64, u32)), Failure> {
+    ) -> Outcome<(Vec<Response>, (u64, u32))> {
         let mut all = self.exchange(ReadSource::Scratch, Queries::from([(slot, queries)]))?;
         let QueryBatch { header, replies, .. } = all.pop().expect("one was asked");
         Ok((replies, (header.copy_id, header.request_count)))
@@ -254,16 +254,13 @@ impl Participants {
         &mut self,
         target: ReadSource,
         queries: Queries,
-    ) -> Result<Vec<(Slot, Vec<Response>)>, Failure> {
+    ) -> Outcome<Vec<(Slot, Vec<Response>)>> {
         Ok(self.exchange(target, queries)?.into_iter().map(|it| (it.slot, it.replies)).collect())
     }
 
-    fn exchange(
-        &mut self,
-        target: ReadSource,
-        queries: Queries,
-    ) -> Result<Vec<QueryBatch>, Failure> {
-        let mut all: Vec<_> = queries.into_iter().map(|it| self.begin_batch(target, it)).collect();
+    fn exchange(&mut self, target: ReadSource, queries: Queries) -> Outcome<Vec<QueryBatch>> {
+        let mut all: Vec<_> =
+            queries.into_iter().map(|(slot, it)| self.begin_batch(target, slot, it)).collect();
         let fragment_max = self.config.call_bytes_max.saturating_sub(ENVELOPE_BYTES).max(1);
         let mut open: Vec<_> = all.iter_mut().collect();
         while !open.is_empty() {
@@ -311,11 +308,7 @@ impl Participants {
     }
 
     /// Starts a batch of queries to one slot, preceded by any that bring the slot's temporary key copies up to date.
-    fn begin_batch(
-        &mut self,
-        target: ReadSource,
-        (slot, mut queries): (Slot, Vec<u8>),
-    ) -> QueryBatch {
+    fn begin_batch(&mut self, target: ReadSource, slot: Slot, mut queries: Vec<u8>) -> QueryBatch {
         self.last_key_copy_id = self.last_key_copy_id.wrapping_add(1);
         let (context, fresh) = (self.execution_context(slot, 0), (self.last_key_copy_id, 0));
         let (own, is_copy) = (self.participant(slot), target == ReadSource::Scratch);
@@ -335,12 +328,9 @@ impl Participants {
     }
 
     /// Suspends the run while the gateway performs a round trip, and charges that to the work meter.
-    pub(super) fn round_trip(&self, request: Cue) -> Result<SlotPayloads, Failure> {
-        meter::charge(if self.has_ranges() {
-            LOCKED_ROUND_TRIP_COST
-        } else {
-            ROUND_TRIP_INSTRUCTIONS
-        });
+    pub(super) fn round_trip(&self, request: Cue) -> Outcome<SlotPayloads> {
+        let cost = if self.has_ranges() { LOCKED_ROUND_TRIP_COST } else { ROUND_TRIP_INSTRUCTIONS };
+        meter::charge(cost);
         work::check_limits(0)?;
         self.link.await_gateway(request)
     }

@@ -16,11 +16,10 @@ use sunstar_txn::rehearsal::KEYS_CHANGED;
 use super::format::{
     CACHE_REPLY_CALL, PREPARE_CHUNK_TAG, PREPARE_PLAN_TAG, digest_of_write, hash_key,
 };
-use crate::calls::Outcome;
-use crate::calls::failure::{Failure, MALFORMED, limit_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::failure::{MALFORMED, limit_error};
 use crate::calls::remote::LIMIT_ERROR_TAG;
-use crate::calls::reply::{Reply, ReplyLimit};
+use crate::calls::reply::ReplyLimit;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::blocking::AwaitedKeys;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::prepared::{ExecutionContext, PrepareRecord, WriteSet};
@@ -122,11 +121,8 @@ fn prepare_or_commit(
         })
     });
     let window = validity_window(space, &usage);
-    let validity = if prepared.context.unix_ms() == params.timestamp {
-        window
-    } else {
-        window.without_bounds()
-    };
+    let has_txn_timestamp = prepared.context.unix_ms() == params.timestamp;
+    let validity = if has_txn_timestamp { window } else { window.without_bounds() };
     let others = if actions.is_some() { params.validity } else { ValidityWindow::default() };
     let is_same = !matches!(compared, Ok(false))
         && !window.expired_before_lock()
@@ -163,7 +159,7 @@ fn stage_value_chunk(
     mut head: &[u8],
     flags: u8,
     part: &[u8],
-) -> Result<bool, Failure> {
+) -> Outcome<bool> {
     let number = take(&mut head).map(u32::from_le_bytes);
     let (number, form) = number.zip(ValueFormat::validate(flags, part)).ok_or(MALFORMED)?;
     let earlier = if form.is_continuation() { Some(number) } else { number.checked_sub(1) };
@@ -229,7 +225,7 @@ impl<'a> CommitPlans<'a> {
         prepared: &PrepareRecord,
         is_shared: bool,
         is_final: bool,
-    ) -> Result<bool, Failure> {
+    ) -> Outcome<bool> {
         let awaited = || AwaitedKeys::new(is_shared);
         let plans = match self {
             Self::Single(plan) => {
@@ -257,11 +253,9 @@ impl<'a> CommitPlans<'a> {
         match self {
             Self::Single(plan) => prepared.writes = plan.writes.to_vec(),
             Self::PerSlot(plans) => {
-                for &(slot, CommitPlan { execution_context: context, writes, .. }) in
-                    plans.iter().filter(|it| !it.1.writes.is_empty())
-                {
-                    let context = context.unwrap_or(prepared.context);
-                    WriteSet { slot, context, position: 0, writes }
+                for (slot, plan) in plans.iter().filter(|it| !it.1.writes.is_empty()) {
+                    let context = plan.execution_context.unwrap_or(prepared.context);
+                    WriteSet { slot: *slot, context, position: 0, writes: plan.writes }
                         .encode(&mut prepared.writes_by_slot);
                 }
             }
@@ -287,7 +281,7 @@ impl<'a> CommitPlan<'a> {
         space: &mut Keyspace<'_>,
         awaited: AwaitedKeys,
         is_final: bool,
-    ) -> Result<bool, Failure> {
+    ) -> Outcome<bool> {
         let (mut read_set, mut is_same) = (self.read_set, true);
         while let Some((hash, key)) = take_word(&mut read_set).zip(take_argument(&mut read_set)) {
             space.check_key(key)?;

@@ -26,10 +26,8 @@ use super::format::{
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
-use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::to_usize;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, atomicity};
+use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::participant::begin;
 use crate::commands::cross::prepared::RNG_BITS_PER_REQUEST;
@@ -160,7 +158,7 @@ impl QueryHandler<'_> {
         &mut self,
         space: &mut Keyspace<'_>,
         query: &[&[u8]],
-    ) -> Result<Option<Vec<u8>>, Failure> {
+    ) -> Outcome<Option<Vec<u8>>> {
         let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
         let (slot, tables) = (space.slot, space.tables());
         let response = match *query {

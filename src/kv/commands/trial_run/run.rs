@@ -28,10 +28,10 @@ use super::query_handler::execute_request;
 use super::read_ahead::ReadAhead;
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{MemoryBudget, SizeLimit};
-use crate::calls::failure::{Failure, MALFORMED};
-use crate::calls::keyspace::{CallContext, DatabaseKey, GroupLogPosition, Keyspace};
+use crate::calls::failure::MALFORMED;
+use crate::calls::keyspace::{CallContext, DatabaseKey, GroupLogPosition};
 use crate::calls::memory::to_usize;
-use crate::calls::{Args, Handler, Outcome};
+use crate::calls::{Args, Handler, Keyspace, Outcome};
 use crate::commands::cross::prepared::ExecutionContext;
 use crate::commands::cross::transfers::ADD_ELEMENT_REQUEST;
 use crate::commands::dispatch::run_command;
@@ -105,12 +105,9 @@ pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
 pub(super) fn keyspace_on(state: &mut State, dispatcher: Handler, budget: usize) -> Keyspace<'_> {
     let before = state.tables.memory();
     let size_limit = SizeLimit { bytes_max: before.saturating_add(budget as u64), is_hard: true };
-    let budget = MemoryBudget::new(size_limit, &TEMPORARY_TABLE_LIMITS, before, 0);
-    let bounds = CallContext {
-        log_origin: GroupLogPosition::default(),
-        limits: &TEMPORARY_TABLE_LIMITS,
-        budget,
-    };
+    let limits = &TEMPORARY_TABLE_LIMITS;
+    let budget = MemoryBudget::new(size_limit, limits, before, 0);
+    let bounds = CallContext { log_origin: GroupLogPosition::default(), limits, budget };
     let mut space = Keyspace::for_write(state, dispatcher, Slot::default(), bounds);
     space.chunk_owner = Some(Owner::default());
     space
@@ -153,11 +150,8 @@ impl Trial {
     }
 
     pub(super) fn check_memory(&self, bytes: usize) -> Outcome {
-        if bytes < self.free_bytes() {
-            Ok(())
-        } else {
-            Err(MemoryBudget::UNLIMITED.out_of_memory_error().into())
-        }
+        let fits = bytes < self.free_bytes();
+        if fits { Ok(()) } else { Err(MemoryBudget::UNLIMITED.out_of_memory_error().into()) }
     }
 
     /// Creates a keyspace with access to all slots of the temporary tables in `state`.
@@ -331,7 +325,7 @@ impl Trial {
         &mut self,
         mut keys: Vec<Vec<u8>>,
         bytes_max: u64,
-    ) -> Result<Vec<(Vec<u8>, KeySummary)>, Failure> {
+    ) -> Outcome<Vec<(Vec<u8>, KeySummary)>> {
         keys.sort_unstable();
         keys.dedup();
         keys.sort_by_cached_key(|key| self.groups.slot_of(key));
@@ -476,7 +470,7 @@ impl Trial {
         &mut self,
         keys: &[&[u8]],
         queries: Vec<u8>,
-    ) -> Result<Vec<Response>, Failure> {
+    ) -> Outcome<Vec<Response>> {
         self.queue_key_loads(keys);
         Ok(self.groups.query_remote_copy(self.groups.slot_of(keys[0]), queries)?.0)
     }
@@ -488,7 +482,7 @@ impl Trial {
         source: &[u8],
         DatabaseKey { database, key }: DatabaseKey<'_>,
         is_first: bool,
-    ) -> Result<Option<(ValueChunk, u64)>, Failure> {
+    ) -> Outcome<Option<(ValueChunk, u64)>> {
         let slot = self.groups.slot_of(source);
         if is_first {
             self.queue_key_loads(&[source]);
@@ -574,10 +568,8 @@ impl Trial {
 
     fn with_key_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
         let (context, free_bytes) = (self.execution_context(key), self.free_bytes());
-        context.run_within(
-            keyspace_on(&mut self.key_copies, run_command, free_bytes).set_slot(key),
-            work,
-        )
+        let mut space = keyspace_on(&mut self.key_copies, run_command, free_bytes);
+        context.run_within(space.set_slot(key), work)
     }
 
     /// Encodes, for each slot to validate, the keys that the trial run used and their hashes. Empty if all slots are
@@ -594,7 +586,7 @@ impl Trial {
 
     /// Reads all used keys again. If none has changed, the values that the run saw were all current at one instant
     /// between the two reads, however stale the first reads were.
-    pub(super) fn validate_reads(&mut self) -> Result<bool, Failure> {
+    pub(super) fn validate_reads(&mut self) -> Outcome<bool> {
         let (mut keys, mut queries) =
             (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
         keys.sort_by_cached_key(|key| Slot::of_key(key));

@@ -10,7 +10,6 @@ use sunstar_txn::rehearsal::Cue;
 use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_UPLOADED_VALUE, ValueChunk};
 use super::participants::{STALE_RUN_ERROR, push_query};
 use super::run::{Trial, run_unmetered};
-use crate::calls::failure::Failure;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::transfers::{
@@ -41,7 +40,7 @@ pub(super) fn transfer_value(
     run: &mut Trial,
     source: &ValueLocation<'_>,
     target: &[u8],
-) -> Result<EncodedValue, Failure> {
+) -> Outcome<EncodedValue> {
     let (slot, mut at) = (run.groups.slot_of(target), Some(DiffCursor::default()));
     let (number, mut encoded) =
         (run.groups.participant(slot).staged_value_count, EncodedValue::default());
@@ -94,10 +93,8 @@ pub(super) fn store_value(
 ) -> Outcome {
     if encoding == UPLOADED_VALUE_ENCODING {
         let slot = run.groups.slot_of(target.key);
-        push_query(
-            &mut run.groups.participant(slot).pending_key_loads,
-            &[QUERY_LOAD_UPLOADED_VALUE, &value],
-        );
+        let key_loads = &mut run.groups.participant(slot).pending_key_loads;
+        push_query(key_loads, &[QUERY_LOAD_UPLOADED_VALUE, &value]);
     }
     if encoding == UPLOADED_VALUE_ENCODING || run.remote_key_bytes(target.key).is_some() {
         run.drop_local_copy(target.key, total_bytes);

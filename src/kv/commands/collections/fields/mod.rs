@@ -10,9 +10,7 @@ use sunstar_store::collection::{Collection, HashField};
 use sunstar_store::effects::EventType;
 
 use self::options::{ExpireArgs, FieldOptions, TtlChange};
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 pub(super) use self::options::parse_fields;
 

@@ -4,10 +4,9 @@
 use sunstar_commands::Id;
 use sunstar_txn::envelope::CallArgs;
 
-use crate::calls::Args;
 use crate::calls::arguments::{at_least, is_arg, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, invalid_expiry, owned_error, static_error};
-use crate::calls::keyspace::Keyspace;
+use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keys::expiry::{ExpireConditions, ExpiryFormat};
 
 /// The latest field expiry that Redis accepts, in Unix milliseconds.
@@ -49,7 +48,7 @@ pub(super) struct FieldOptions<'a> {
 }
 
 /// Returns the fields of `command key FIELDS numfields field…`.
-pub(crate) fn parse_fields(args: CallArgs<'_>) -> Result<CallArgs<'_>, Failure> {
+pub(crate) fn parse_fields(args: CallArgs<'_>) -> Outcome<CallArgs<'_>> {
     if !is_arg(args[2], "FIELDS") {
         return Err(MISSING_FIELDS_ERROR);
     }
@@ -64,7 +63,7 @@ impl TtlChange {
 }
 
 impl<'a> ExpireArgs<'a> {
-    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let deadline = parse_time(space, ExpiryFormat::for_command(args.id()), args[2], args[0])?;
         let before = ExpireConditions::from_option(args[3]);
         let [label, count, rest @ ..] = &args.all[3 + usize::from(before.is_some())..] else {
@@ -85,7 +84,7 @@ impl<'a> ExpireArgs<'a> {
 }
 
 impl<'a> FieldOptions<'a> {
-    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+    pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let sets = args.id() == Id::HSETEX;
         let (mut options, mut words) = (Self::default(), &args.all[2..]);
         while let Some(&word) = words.split_off_first() {
@@ -124,7 +123,7 @@ impl<'a> FieldOptions<'a> {
     }
 
     /// Returns the TTL option for assignment. Fails if an earlier option has already set it.
-    const fn ensure_ttl_unset(&mut self, sets: bool) -> Result<&mut Option<TtlChange>, Failure> {
+    const fn ensure_ttl_unset(&mut self, sets: bool) -> Outcome<&mut Option<TtlChange>> {
         match self.ttl_change {
             None => Ok(&mut self.ttl_change),
             Some(_) if sets => Err(static_error(
@@ -138,19 +137,14 @@ impl<'a> FieldOptions<'a> {
 }
 
 /// Consumes `numfields` and the fields, or field-value pairs, that follow it.
-fn take_field_args<'a>(words: &mut CallArgs<'a>, are_pairs: bool) -> Result<CallArgs<'a>, Failure> {
+fn take_field_args<'a>(words: &mut CallArgs<'a>, are_pairs: bool) -> Outcome<CallArgs<'a>> {
     let [count, _, ..] = **words else { return Err(TOO_FEW_ARGUMENTS) };
     let count = at_least(1, count, "ERR invalid number of fields")?;
     *words = &words[1..];
     words.split_off(..count.saturating_mul(1 + usize::from(are_pairs))).ok_or(TOO_FEW_ARGUMENTS)
 }
 
-fn parse_time(
-    space: &Keyspace<'_>,
-    form: ExpiryFormat,
-    text: &[u8],
-    name: &[u8],
-) -> Result<i64, Failure> {
+fn parse_time(space: &Keyspace<'_>, form: ExpiryFormat, text: &[u8], name: &[u8]) -> Outcome<i64> {
     let number = parse_int(text)?;
     if number < 0 {
         return Err(static_error("ERR invalid expire time, must be >= 0"));

@@ -5,8 +5,7 @@ pub(crate) mod slot_locks;
 use sunstar_meter::MeterPolicy;
 
 use crate::calls::call::Call;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::work;
+use crate::calls::{Keyspace, work};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Executes a committed write as cluster version 4 did: if the transaction has locked a slot range, a write that

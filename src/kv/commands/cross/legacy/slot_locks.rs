@@ -5,10 +5,8 @@ use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::slot_lock_name;
 use sunstar_txn::{Answer, CLAIMED_MAX};
 
-use crate::calls::Outcome;
 use crate::calls::failure::MALFORMED;
-use crate::calls::keyspace::Keyspace;
-use crate::calls::reply::Reply;
+use crate::calls::{Keyspace, Outcome, Reply};
 use crate::commands::cross::answers::write_answer;
 use crate::locks::leases::LEASE_MS;
 

@@ -124,9 +124,7 @@ fn check_memory_use(request: &Request, version: ClusterVersion, path: CallPath) 
     let grown = groups.memory_bytes().cast_signed() - before;
     // A session's cached reply is in a buffer that grows by doubling, so allow twice the accounted growth.
     let uncounted = heap.bytes_current - grown - grown.max(0);
-    assert!(
-        uncounted < RETAINED_BYTES_MAX,
-        "it keeps {uncounted} bytes more than the states count"
-    );
+    let is_bounded = uncounted < RETAINED_BYTES_MAX;
+    assert!(is_bounded, "it keeps {uncounted} bytes more than the states count");
     groups.check_quiescent();
 }

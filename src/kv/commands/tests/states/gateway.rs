@@ -185,13 +185,8 @@ impl Request {
                 call_of([&count].into_iter().chain(vec![&own; self.repeat_count]).chain([&count])),
             ],
             CommandForm::Script => vec![
-                call_of([
-                    "RUN",
-                    "",
-                    "",
-                    "",
-                    &WRAPPER_SCRIPT.replace("TIMES", &self.repeat_count.to_string()),
-                ]),
+                call_of(["RUN", "", "", ""]),
+                call_of([WRAPPER_SCRIPT.replace("TIMES", &self.repeat_count.to_string())]),
                 call_of([&(1 + key_count).to_string(), COUNTER_KEY]),
                 call_of(&KEYS[..key_count]),
                 call_of(words),
