@@ -87,10 +87,8 @@ impl<A> UsersEditor<A> {
     /// Queues an edit that stores settings which are in effect but not stored, unless the table has any of them by
     /// then. Call it repeatedly until they are stored.
     pub fn auto_store_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
-        if self.queue.is_empty()
-            && now >= self.retry_at
-            && acl.users_freshness() == Freshness::Current
-        {
+        let is_current = acl.users_freshness() == Freshness::Current;
+        if self.queue.is_empty() && now >= self.retry_at && is_current {
             self.retry_at = now + EDIT_TIMEOUT;
             self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
         }
@@ -148,10 +146,8 @@ impl<A> UsersEditor<A> {
     /// Queues an edit that stores the initial password. It needs no rules, because the unstored table has that password
     /// already.
     fn store_initial_password(&mut self, acl: &Acl, now: Time) {
-        if self.queue.is_empty()
-            && !acl.users().is_stored
-            && acl.login_policy().initial_password.is_some()
-        {
+        let has_initial_password = acl.login_policy().initial_password.is_some();
+        if self.queue.is_empty() && !acl.users().is_stored && has_initial_password {
             let edit = Edit::Set(DEFAULT_USER.to_vec(), Vec::new());
             self.push(None, "the first password".to_owned(), edit, now);
         }

@@ -161,7 +161,8 @@ impl Acl {
     /// `Invalid`, which the caller logs; `Throttled`; or `Outdated`.
     pub fn log_in(
         &mut self,
-        (name, password): (&[u8], &[u8]),
+        name: &[u8],
+        password: &[u8],
         from: IpAddr,
         now: Time,
     ) -> Result<Login, LoginError> {
@@ -177,11 +178,8 @@ impl Acl {
         }
         self.verify_password(name, Some(Digest::new(password))).ok_or_else(|| {
             self.throttle.record_failure(source, now, self.login_policy.wrong_passwords_per_second);
-            if self.users_freshness == Freshness::Current {
-                LoginError::Invalid
-            } else {
-                LoginError::StaleUsers
-            }
+            let is_current = self.users_freshness == Freshness::Current;
+            if is_current { LoginError::Invalid } else { LoginError::StaleUsers }
         })
     }
 
@@ -197,7 +195,7 @@ impl Acl {
     ) -> Result<Login, LoginError> {
         match credentials {
             _ if self.blocks_ip(from) => Err(LoginError::ProtectedMode),
-            Some(credentials) => self.log_in(credentials, from, now),
+            Some((name, password)) => self.log_in(name, password, from, now),
             None if self.users_freshness == Freshness::Outdated => Err(LoginError::StaleUsers),
             None => self.anonymous_login().ok_or(LoginError::NoCredentials),
         }
@@ -227,12 +225,10 @@ impl Acl {
             _ => self.users.get(name)?.clone(),
         };
         let needs_recheck = self.users_freshness != Freshness::Current;
-        user.accepts_password(password).then(|| Login {
-            is_unrestricted: user.is_unrestricted(),
-            user,
-            password,
-            needs_recheck,
-        })
+        if !user.accepts_password(password) {
+            return None;
+        }
+        Some(Login { is_unrestricted: user.is_unrestricted(), user, password, needs_recheck })
     }
 }
 

@@ -49,10 +49,9 @@ impl Patterns {
                 }
             }
         }
-        let prefix = |(pattern, &rule_index): (&Vec<u8>, _)| LiteralPrefix {
-            rule_index,
-            length: literal_prefix(pattern).len(),
-            parent: None,
+        let prefix = |(pattern, &rule_index): (&Vec<u8>, _)| {
+            let length = literal_prefix(pattern).len();
+            LiteralPrefix { rule_index, length, parent: None }
         };
         let mut prefixes: Vec<_> = positions.iter().map(prefix).collect();
         prefixes.cold_sort_by_key(|prefix| self.text(prefix));

@@ -56,11 +56,8 @@ const PATTERN_AFTER_ALLCHANNELS: &str = "Adding a pattern after the * pattern (o
 impl CommandRequest<'_> {
     /// Creates the request for a command or subcommand, regardless of its arguments.
     pub fn by_name(command: &'static Command) -> Self {
-        Self {
-            command: command.container().name,
-            first_argument: command.is_subcommand().then(|| command.short_name().as_bytes()),
-            categories: command.categories(),
-        }
+        let first_argument = command.is_subcommand().then(|| command.short_name().as_bytes());
+        Self { command: command.container().name, first_argument, categories: command.categories() }
     }
 
     /// Creates the request for an administrative action outside Redis. It has the categories of `CONFIG SET`, and no name.

@@ -74,7 +74,7 @@ fn a_table_that_cannot_be_read_lets_nobody_in() {
 #[test]
 fn a_login_outlives_its_password_but_not_its_user() {
     let mut acl = acl_with(&["u on >old ~* +@all"]);
-    let login = acl.log_in((b"u", b"old"), ip(1), NOW).unwrap();
+    let login = acl.log_in(b"u", b"old", ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("u <old >new -get"));
     assert!(login.is_unrestricted() && !acl.refresh_login(&login).unwrap().is_unrestricted());
     apply_edit(&mut acl, &Edit::DeleteUsers(vec![b"u".to_vec()]));
@@ -95,19 +95,20 @@ fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
 #[test]
 fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
     let (open, mut acl) = (acl_with(&[]), acl_with(&[]));
-    let login = acl.log_in(open.node_credentials(), ip(1), NOW).unwrap();
+    let (name, password) = open.node_credentials();
+    let login = acl.log_in(name, password, ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
     assert!(acl.refresh_login(&login).is_none());
-    assert_eq!(acl.log_in(open.node_credentials(), ip(1), NOW).err(), Some(LoginError::Invalid));
+    assert_eq!(acl.log_in(name, password, ip(1), NOW).err(), Some(LoginError::Invalid));
 }
 
 #[test]
 fn guessing_is_slowed_for_one_address_and_user() {
     let mut acl = acl_with(&["u on >right", "v on >right"]);
     let attempts =
-        (0..10_000).map(|millis| acl.log_in((b"u", b"wrong"), ip(1), Time(millis * 1_000)).err());
+        (0..10_000).map(|millis| acl.log_in(b"u", b"wrong", ip(1), Time(millis * 1_000)).err());
     assert_eq!(attempts.filter(|&error| error == Some(LoginError::Invalid)).count(), 110);
-    let mut attempt = |name, from, at| acl.log_in((name, b"right"), ip(from), Time(at)).err();
+    let mut attempt = |name, from, at| acl.log_in(name, b"right", ip(from), Time(at)).err();
     assert_eq!(attempt(b"u", 1, 9_999_000), Some(LoginError::Throttled));
     assert_eq!(attempt(b"u", 2, 9_999_000), None);
     assert_eq!(attempt(b"v", 1, 9_999_000), None);
@@ -232,7 +233,7 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
 #[test]
 fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
     let mut acl = acl_with(&["u on >pw", "v on >pw"]);
-    let logins = [b"u", b"v"].map(|name| acl.log_in((name, b"pw"), ip(1), NOW).unwrap());
+    let logins = [b"u", b"v"].map(|name| acl.log_in(name, b"pw", ip(1), NOW).unwrap());
     apply_edit(&mut acl, &setuser("v ~k"));
     let unchanged = logins.map(|it| acl.refresh_login(&it).unwrap().is_unchanged_since(&it));
     assert_eq!(unchanged, [true, false]);

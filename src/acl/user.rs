@@ -30,15 +30,14 @@ const BAD_HASH: &str = "The password hash must be exactly 64 characters and cont
 impl User {
     /// Creates a disabled user without permissions.
     pub(crate) fn new(name: &[u8], created_version: u64) -> Self {
-        let (passwords, selectors) = (Vec::new(), vec![Selector::default()]);
         Self {
             name: name.to_vec(),
             created_version,
             is_enabled: false,
             nopass: false,
             sanitize_payload: true,
-            passwords,
-            selectors,
+            passwords: Vec::new(),
+            selectors: vec![Selector::default()],
         }
     }
 

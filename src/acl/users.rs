@@ -254,11 +254,8 @@ fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
 fn join_selectors(arguments: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
     let (mut rules, mut rest) = (Vec::new(), arguments);
     while let Some(first) = rest.first() {
-        let last = if first.starts_with(b"(") {
-            rest.iter().position(|it| it.ends_with(b")"))
-        } else {
-            Some(0)
-        };
+        let is_selector = first.starts_with(b"(");
+        let last = rest.iter().position(|it| !is_selector || it.ends_with(b")"));
         let last = last.ok_or_else(|| {
             let first = String::from_utf8_lossy(first);
             format!("ERR Unmatched parenthesis in acl selector starting at '{first}'.")

@@ -49,9 +49,8 @@ impl Gateway {
             started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started_at.0)),
         });
         cx.calls.client.linger_for(PUSH_BACK_TIMEOUT);
-        cx.stats
-            .parameters
-            .set_initial(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
+        let keepalive_seconds = cx.settings.keepalive_seconds.into();
+        cx.stats.parameters.set_initial(Parameter::KeepaliveSeconds, keepalive_seconds);
         Self {
             router: Router::new(&cx),
             cx,

@@ -90,13 +90,12 @@ impl Harness {
     }
 
     fn for_core(core: u16, smp: u16, faults: Faults) -> Self {
+        let addresses = ["127.0.0.1:5000", "0.0.0.0:6380"];
         let settings = Settings {
             core,
             smp,
             client_address: "node-1".to_owned(),
-            listeners: ["127.0.0.1:5000", "0.0.0.0:6380"]
-                .map(|address| address.parse().expect("valid"))
-                .to_vec(),
+            listeners: addresses.map(|address| address.parse().expect("valid")).to_vec(),
             proxies: false,
             command_timeout: Micros::from_secs(5),
             seed: 1,

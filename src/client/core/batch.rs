@@ -142,8 +142,7 @@ pub(super) fn decode_commands(
     if atomic {
         unrouted.push(UnroutedCommand::new(&fields.collect::<Vec<_>>(), callers[0]));
     } else {
-        unrouted.extend(
-            fields.zip(callers).map(|(fields, &caller)| UnroutedCommand::new(&[fields], caller)),
-        );
+        let commands = fields.zip(callers);
+        unrouted.extend(commands.map(|(fields, &caller)| UnroutedCommand::new(&[fields], caller)));
     }
 }

@@ -48,7 +48,7 @@ impl BlockedCalls {
         out: &mut Completions,
     ) -> Option<Time> {
         if self.undeferred_tickets.contains(&ticket) || self.ticket_by_token.contains_key(&token) {
-            out.push_applied(ticket, (Effect::Done, 0), evidence, range);
+            out.push_applied(ticket, Effect::Done, 0, evidence, range);
             return None;
         }
         let renew_at = now + renewal_delay(notice);
@@ -97,7 +97,7 @@ impl BlockedCalls {
         let BlockedCall { evidence, waiting_reply, .. } = self.remove(key);
         let (number, reply) =
             served.map_or((0, waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));
-        out.push_applied(ticket, (Effect::Done, number), evidence, 0..reply.len());
+        out.push_applied(ticket, Effect::Done, number, evidence, 0..reply.len());
         out.attach_values(|| reply);
     }
 

@@ -65,7 +65,8 @@ impl Completions {
     pub(super) fn push_applied(
         &mut self,
         ticket: u64,
-        (effect, number): (Effect, i64),
+        effect: Effect,
+        number: i64,
         evidence: Evidence,
         range: Range<usize>,
     ) {
@@ -87,7 +88,8 @@ impl Completions {
         value: Range<usize>,
         is_long: bool,
     ) {
-        self.push_applied(ticket, result, evidence, value);
+        let (effect, number) = result;
+        self.push_applied(ticket, effect, number, evidence, value);
         let row = self.queue.back_mut().expect("pushed just now");
         row.chunked = is_long && row.starts_buffer;
         self.attach_values(|| buffer);
@@ -108,14 +110,8 @@ impl Completions {
             return self.internal_outcomes.push(step);
         }
         let (range, starts_buffer, chunked) = (0..0, false, false);
-        self.queue.push_back(QueuedCompletion {
-            ticket,
-            outcome,
-            evidence,
-            range,
-            starts_buffer,
-            chunked,
-        });
+        let row = QueuedCompletion { ticket, outcome, evidence, range, starts_buffer, chunked };
+        self.queue.push_back(row);
     }
 
     /// Rejects a command that has no session or log position to report.
@@ -134,15 +130,15 @@ impl Completions {
             ticket,
             ref outcome,
             ref evidence,
-            range: ref value,
+            ref range,
             starts_buffer,
             chunked,
         } = *self.queue.front()?;
-        self.long_value = chunked.then(|| value.clone());
+        self.long_value = chunked.then(|| range.clone());
         if starts_buffer {
             self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
         }
-        let value = if value.is_empty() { &[] } else { &self.current_buffer[value.clone()] };
+        let value = if range.is_empty() { &[] } else { &self.current_buffer[range.clone()] };
         let outcome = match *outcome {
             Outcome::Applied(Applied { effect, number, place, .. }) => {
                 Outcome::Applied(Applied { effect, number, value, place })
@@ -181,14 +177,14 @@ mod tests {
     #[test]
     fn values_stay_with_their_rows() {
         let mut queue = Completions::default();
-        let (done, evidence) = ((Effect::Done, 0), Evidence::default());
-        queue.push_applied(0, done, evidence, 0..5);
+        let evidence = Evidence::default();
+        queue.push_applied(0, Effect::Done, 0, evidence, 0..5);
         queue.fail(1, Outcome::Rejected(Rejection::TimedOut), evidence);
-        queue.push_applied(2, done, evidence, 7..10);
+        queue.push_applied(2, Effect::Done, 0, evidence, 7..10);
         queue.attach_values(|| b"first, 2nd".to_vec());
-        queue.push_applied(3, done, evidence, 20..20);
+        queue.push_applied(3, Effect::Done, 0, evidence, 20..20);
         queue.attach_values(|| unreachable!("no row needs these values"));
-        queue.push_applied(4, done, evidence, 1..4);
+        queue.push_applied(4, Effect::Done, 0, evidence, 1..4);
         queue.attach_values(|| b" 3rd".to_vec());
         let expected = [Some(&b"first"[..]), None, Some(b"2nd"), Some(b""), Some(b"3rd")];
         for (ticket, expected) in (0..).zip(expected) {

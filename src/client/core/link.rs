@@ -7,15 +7,17 @@ use sunstar_wire::handshake::ClientHello;
 use super::batch::Batch;
 use crate::api::Credentials;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkPurpose {
+    #[default]
     MapFetch,
     /// The connection carries commands for all groups that this server core hosts or relays to.
     Commands(PeerCore),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkPhase {
+    #[default]
     Connecting,
     /// The client has sent its hello message and is waiting for the node's.
     Handshaking,
@@ -26,7 +28,7 @@ pub(super) enum LinkPhase {
 /// How long an unused connection stays open, because leadership may return and replies may arrive late.
 pub(super) const IDLE_TIMEOUT: Micros = Micros::from_secs(1);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) purpose: LinkPurpose,
     /// The group that the connection was opened for, sent in the hello. Zero if none.
@@ -61,29 +63,6 @@ pub(super) struct FrameRef {
 }
 
 impl Link {
-    pub(super) fn new(
-        purpose: LinkPurpose,
-        group: GroupId,
-        opened_at: Time,
-        deadline: Time,
-    ) -> Self {
-        Self {
-            purpose,
-            group,
-            phase: LinkPhase::Connecting,
-            opened_at,
-            deadline,
-            channel_count: 0,
-            last_received_at: Time(0),
-            map_requested_at: None,
-            input: AlignedBuf::new(),
-            output: Vec::new(),
-            written_bytes: 0,
-            send_queued: false,
-            frame_refs: None,
-        }
-    }
-
     /// Queues the client hello on a newly established connection.
     pub(super) fn send_hello(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
         self.phase = LinkPhase::Handshaking;

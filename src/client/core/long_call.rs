@@ -174,7 +174,7 @@ impl CommandKind {
 
 fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
     match status_to_result(status) {
-        Ok(effect) => to.push_applied(ticket, (effect, number), evidence, 0..0),
+        Ok(effect) => to.push_applied(ticket, effect, number, evidence, 0..0),
         Err(rejection) => to.fail(ticket, Outcome::Rejected(rejection), evidence),
     }
 }

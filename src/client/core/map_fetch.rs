@@ -67,13 +67,8 @@ impl MapFetch {
         let known = shared.routing.as_ref().map_or(0, |routing| routing.addresses.len());
         let at = self.next_address % (self.seeds.len() + known);
         self.next_address = at + 1;
-        let address = match at.checked_sub(self.seeds.len()) {
-            None => self.seeds[at].clone(),
-            Some(at) => {
-                let routing = shared.routing.as_ref().expect("known > 0");
-                routing.addresses.values().nth(at).expect("at < known").clone()
-            }
-        };
+        let mapped = shared.routing.iter().flat_map(|routing| routing.addresses.values());
+        let address = self.seeds.iter().chain(mapped).nth(at).expect("at is in range").clone();
         self.link = Some(shared.connect(LinkPurpose::MapFetch, GroupId::default(), address));
     }
 

@@ -35,7 +35,7 @@ pub(super) struct SlotRedirects {
 }
 
 /// The current target and back-off state of a redirected slot.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct RedirectState {
     /// The channel that the latest redirect pointed to.
     channel: usize,
@@ -112,12 +112,9 @@ impl SlotRedirects {
         let state = self.by_slot.entry(slot).or_insert_with(|| RedirectState {
             channel: source_channel,
             redirected_by: source_channel,
-            matches_shard_map: false,
             redirected_at: now,
-            redirect_count: 0,
-            pause_count: 0,
             resume_at: now,
-            paused: Vec::new(),
+            ..RedirectState::default()
         });
         if state.redirected_at + REDIRECT_RESET_PERIOD <= now {
             (state.redirect_count, state.pause_count) = (0, 0);
@@ -128,12 +125,8 @@ impl SlotRedirects {
         if target == source_channel || is_bounce || state.redirect_count > REDIRECTS_MAX {
             state.pause_count = state.pause_count.saturating_add(1);
             // Cap the pause: a lock without a queue goes to the first request, so long pauses starve old waiters.
-            let pauses = if target == source_channel {
-                state.pause_count.min(PAUSES_UNTIL_STUCK)
-            } else {
-                state.pause_count
-            };
-            state.resume_at = now + random_backoff(pauses, random);
+            let pauses_max = if target == source_channel { PAUSES_UNTIL_STUCK } else { u32::MAX };
+            state.resume_at = now + random_backoff(state.pause_count.min(pauses_max), random);
             is_stuck = state.pause_count.is_multiple_of(PAUSES_UNTIL_MAP_RETRY);
             target = map_owner.filter(|_| is_stuck).unwrap_or(target);
         }
@@ -232,12 +225,8 @@ mod tests {
         let mut now = Time(0);
         for &(at, source_channel, target_channel) in moments {
             now = Time(0) + Micros::from_millis(at);
-            redirects.record(
-                SLOT,
-                Redirect { source_channel, target_channel, map_owner: Some(9) },
-                now,
-                &mut random,
-            );
+            let redirect = Redirect { source_channel, target_channel, map_owner: Some(9) };
+            redirects.record(SLOT, redirect, now, &mut random);
         }
         (redirects.channel_of(SLOT), redirects.is_paused(SLOT, now))
     }

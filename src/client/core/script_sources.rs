@@ -43,10 +43,8 @@ impl ScriptSources {
     /// Keeps a script's source until the command with `ticket` has completed.
     pub(super) fn retain(&mut self, ticket: u64, name: &Name, source: impl FnOnce() -> Arc<[u8]>) {
         self.by_name.entry(*name).or_insert_with(|| (source(), 0)).1 += 1;
-        self.names_by_ticket
-            .entry(ticket)
-            .and_modify(|(_, more)| more.push(*name))
-            .or_insert((*name, Vec::new()));
+        let names = self.names_by_ticket.entry(ticket);
+        names.and_modify(|(_, more)| more.push(*name)).or_insert((*name, Vec::new()));
     }
 
     #[inline]

@@ -238,7 +238,8 @@ impl SharedState {
         self.next_connection += 1;
         let deadline = self.now + self.options.connect_timeout;
         self.schedule_wakeup(deadline);
-        self.links.insert(connection, Link::new(purpose, group, self.now, deadline));
+        let link = Link { purpose, group, opened_at: self.now, deadline, ..Link::default() };
+        self.links.insert(connection, link);
         self.actions.push_back(Action::Connect { connection, address });
         self.counters.connections += 1;
         connection
@@ -345,9 +346,8 @@ impl SharedState {
         notice: &[u8],
         range: Range<usize>,
     ) {
-        if let Some(until) =
-            self.blocked_calls.defer(key, evidence, notice, range, self.now, &mut self.completions)
-        {
+        let Self { blocked_calls, completions, now, .. } = self;
+        if let Some(until) = blocked_calls.defer(key, evidence, notice, range, *now, completions) {
             self.schedule_wakeup(until);
         }
     }

@@ -71,11 +71,10 @@ impl<'a> Command<'a> {
             Self::Compare { key, expected } => {
                 comparison(OperationKind::Compare, key, &[], expected)
             }
-            Self::Call { key, call, reads } => WireFields {
-                is_read: reads,
-                expected: ANY_OWNER,
-                ..plain(OperationKind::Call, key, call)
-            },
+            Self::Call { key, call, reads } => {
+                let call = plain(OperationKind::Call, key, call);
+                WireFields { is_read: reads, expected: ANY_OWNER, ..call }
+            }
             Self::CallSlot { slot, call, reads } => {
                 let slot_bytes = &mut number[..2];
                 slot_bytes.copy_from_slice(&slot.number().to_le_bytes());

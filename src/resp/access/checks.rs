@@ -56,9 +56,8 @@ impl AccessControl {
         if user.has_all_permissions() {
             return &[];
         }
-        self.script_permissions
-            .entry(user.name().to_vec())
-            .or_insert_with(|| encode_permissions(user))
+        let cached = self.script_permissions.entry(user.name().to_vec());
+        cached.or_insert_with(|| encode_permissions(user))
     }
 
     #[inline]
@@ -118,11 +117,7 @@ impl AccessControl {
         }
         // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
         let blocks = command.has(Flags::BLOCKING) && state.multi.queued.is_none();
-        let (timeout, error) = if blocks {
-            (OUTAGE_WAIT_MAX, NO_MAJORITY)
-        } else {
-            (cx.settings.command_timeout, STALE_ACL)
-        };
+        let timeout = if blocks { OUTAGE_WAIT_MAX } else { cx.settings.command_timeout };
         if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
             return Err(cx.postpone_briefly(state));
         }
@@ -133,7 +128,7 @@ impl AccessControl {
             _ if state.multi.queued.is_some() => return Ok(()),
             _ => {}
         }
-        Err(cx.reject(state, command, error))
+        Err(cx.reject(state, command, if blocks { NO_MAJORITY } else { STALE_ACL }))
     }
 
     /// Logs a connection in, for `AUTH` or `HELLO`. A failure leaves the connection's user as it was.
@@ -146,7 +141,7 @@ impl AccessControl {
     ) -> Result<(), Verdict> {
         let command = state.command();
         let attempt =
-            self.acl.borrow_mut().log_in((name, password), state.client.address.ip(), cx.now);
+            self.acl.borrow_mut().log_in(name, password, state.client.address.ip(), cx.now);
         match attempt {
             Ok(login) => {
                 state.auth.login = Some(login);

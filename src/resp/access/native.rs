@@ -80,17 +80,16 @@ impl NativeClient {
         let denials = match request {
             Request::Map { .. } => return Ok(FrameDecision::Allowed),
             _ if self.users_freshness != Freshness::Current => {
-                let route = peek_id_and_group(frame)?;
-                return Ok(reject_frame(route, Outcome::NotLeader, ReplyBuilder::new()));
+                let (id, group) = peek_id_and_group(frame)?;
+                return Ok(reject_frame(id, group, Outcome::NotLeader, ReplyBuilder::new()));
             }
             Request::Read(batch) => self.denial_replies(acl, batch.operations(), now),
             Request::Write(batch) => self.denial_replies(acl, batch.operations(), now),
             Request::OpenSession { .. } | Request::CloseSession { .. } => None,
         };
-        match denials {
-            Some(answers) => Ok(reject_frame(peek_id_and_group(frame)?, Outcome::Denied, answers)),
-            None => self.rewrite_request(request),
-        }
+        let Some(answers) = denials else { return self.rewrite_request(request) };
+        let (id, group) = peek_id_and_group(frame)?;
+        Ok(reject_frame(id, group, Outcome::Denied, answers))
     }
 
     /// Encrypts the session IDs in the reactor's replies if the user is restricted.
@@ -119,7 +118,7 @@ impl NativeClient {
             self.log_denial(acl, AclViolation::denied_command(b"backup"), now);
             Outcome::Denied
         };
-        reject_frame((backup.request, backup.group), outcome, ReplyBuilder::new())
+        reject_frame(backup.request, backup.group, outcome, ReplyBuilder::new())
     }
 
     fn log_denial(&self, acl: &mut Acl, denial: AclViolation, now: Time) {
@@ -181,7 +180,8 @@ impl NativeClient {
 }
 
 fn reject_frame(
-    (request, group): (u64, GroupId),
+    request: u64,
+    group: GroupId,
     outcome: Outcome,
     mut answers: ReplyBuilder,
 ) -> FrameDecision {

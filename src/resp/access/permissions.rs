@@ -135,9 +135,8 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
     for selector in [root].into_iter().chain(others) {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
         // Scripts can call only those subcommands that have keys.
-        for command in
-            Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
-        {
+        let commands = Command::all_with_subcommands();
+        for command in commands.filter(|it| !it.is_subcommand() || !it.keys.is_empty()) {
             let is_permitted = selector.permits(CommandRequest::by_name(command));
             let names = if is_permitted { &mut allowed } else { &mut denied };
             names.push(command.name.to_owned());

@@ -23,10 +23,8 @@ impl PopDelivery {
         popped: PopReply,
         pending: Pending,
     ) {
-        if state.input.has_ended
-            && !state.blocking.has_sent_probe_byte
-            && !popped.undo_calls().is_empty()
-        {
+        let may_probe = state.input.has_ended && !state.blocking.has_sent_probe_byte;
+        if may_probe && !popped.undo_calls().is_empty() {
             state.blocking.has_sent_probe_byte = true;
             state.replies.out.push(b'*');
             cx.outbox.to_flush.push(state.id);

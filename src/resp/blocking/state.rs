@@ -100,11 +100,8 @@ impl PushBack {
                 if !is_error =>
             {
                 self.calls.pop();
-                return if self.calls.is_empty() {
-                    PushBackAction::Done
-                } else {
-                    PushBackAction::SendStep
-                };
+                let is_last = self.calls.is_empty();
+                return if is_last { PushBackAction::Done } else { PushBackAction::SendStep };
             }
             (PushBackStep::Push | PushBackStep::PlainPush, _)
             | (_, WaitOutcome::UnknownOutcome) => {

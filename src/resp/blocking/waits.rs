@@ -112,8 +112,7 @@ fn submit_wait_step(
     has_ended: bool,
 ) -> Result<(), client::CommandError> {
     let (call, slot) = (blocked.next_call(), blocked.wait.slot);
-    let native = client::Command::CallSlot { slot, call: &call, reads: false };
-    blocked.step_ticket = cx.submit(native, Some(slot))?;
+    blocked.step_ticket = cx.submit_short_call(slot, &call, false)?;
     cx.calls.client.hurry(blocked.step_ticket as u64, has_ended || blocked.cancel_reason.is_some());
     Ok(())
 }
@@ -141,10 +140,8 @@ impl PopDelivery {
             return cx.connections.put_back(state);
         }
         if blocked.is_queue_join_rejected(&progress) {
-            progress = WaitOutcome::Replied {
-                reply: TIMEOUT_REPLY.to_vec().into(),
-                is_stored_in_group: false,
-            };
+            let reply = TIMEOUT_REPLY.to_vec().into();
+            progress = WaitOutcome::Replied { reply, is_stored_in_group: false };
         }
         if let WaitOutcome::Replied { reply, is_stored_in_group: is_recorded } = &progress
             && let Some(request) = blocked.request_for_gateway_wait(reply)
@@ -183,9 +180,8 @@ impl PopDelivery {
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         if popped.reply.is_empty() {
-            state.warn_and_close(
-                "the outcome of its blocking pop is unknown, so an element may be lost",
-            );
+            let reason = "the outcome of its blocking pop is unknown, so an element may be lost";
+            state.warn_and_close(reason);
         }
         if state.is_closing {
             self.abort_wait(cx, &mut state, pending, popped);
@@ -204,27 +200,24 @@ impl PopDelivery {
         progress: WaitOutcome,
     ) {
         let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
-        let error = match (progress, cancel_reason) {
-            (WaitOutcome::Replied { reply, is_stored_in_group }, _) => {
+        let error = match progress {
+            WaitOutcome::Replied { reply, is_stored_in_group } => {
                 (popped.reply, popped.is_recorded) = (reply, is_stored_in_group);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
-            (WaitOutcome::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
+            WaitOutcome::Rejected(rejection) if !has_waited && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
-            (WaitOutcome::Rejected(_), _) if has_waited => {
+            WaitOutcome::Rejected(_) if has_waited => {
                 return self.abort_wait(cx, state, pending, popped);
             }
-            (
-                WaitOutcome::Waiting | WaitOutcome::UnknownOutcome | WaitOutcome::RecordMissing,
-                _,
-            ) => {
+            WaitOutcome::Waiting | WaitOutcome::UnknownOutcome | WaitOutcome::RecordMissing => {
                 return self.abort_wait(cx, state, pending, popped);
             }
-            (_, Some(CancelReason::Stopping) | None) => cx
+            _ if matches!(cancel_reason, Some(CancelReason::Stopping) | None) => cx
                 .redirect(state, popped.wait.slot, AccessMode::Write)
                 .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
-            (_, Some(cancel_reason)) => cancel_reason.error().map(str::to_owned),
+            _ => cancel_reason.and_then(CancelReason::error).map(str::to_owned),
         };
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = true;
@@ -277,10 +270,8 @@ impl PopDelivery {
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
-        let Some(ticket) = state.blocking.single_group.as_ref().map(|it| it.step_ticket) else {
-            return;
-        };
-        let awaits_element = state.awaits_element();
+        let Some(blocked) = &state.blocking.single_group else { return };
+        let (ticket, awaits_element) = (blocked.step_ticket, state.awaits_element());
         match cx.calls.client.withdraw(ticket as u64) {
             false if !awaits_element => cx.calls.client.hurry(ticket as u64, true),
             is_withdrawn => self.detach_wait(cx, connection, is_withdrawn),
@@ -289,12 +280,10 @@ impl PopDelivery {
 
     /// Closes a connection without a reply to its blocking command, if it has one.
     pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
-        if let Some(blocked) =
-            cx.connections.get(connection).and_then(|it| it.blocking.single_group.as_ref())
-        {
-            let is_withdrawn = cx.calls.client.withdraw(blocked.step_ticket as u64);
-            self.detach_wait(cx, connection, is_withdrawn);
-        }
+        let Some(state) = cx.connections.get(connection) else { return };
+        let Some(blocked) = &state.blocking.single_group else { return };
+        let is_withdrawn = cx.calls.client.withdraw(blocked.step_ticket as u64);
+        self.detach_wait(cx, connection, is_withdrawn);
     }
 
     /// Detaches a blocking command from its closing connection, so that any popped elements are pushed back.

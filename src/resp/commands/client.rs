@@ -48,11 +48,8 @@ pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
 }
 
 pub(super) fn parse_on_off(args: Args<'_>) -> Result<bool, &'static str> {
-    if args.is_word(2, "on") || args.is_word(2, "off") {
-        Ok(args.is_word(2, "on"))
-    } else {
-        Err(SYNTAX_ERROR)
-    }
+    let is_on = args.is_word(2, "on");
+    if is_on || args.is_word(2, "off") { Ok(is_on) } else { Err(SYNTAX_ERROR) }
 }
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.

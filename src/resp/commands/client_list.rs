@@ -35,11 +35,8 @@ pub(super) fn run_client_query(
         _ => (ReplyFormat::Count, true),
     };
     let cx = &gateway.cx;
-    if is_global
-        && state.mode().proxies()
-        && cx.view.map.nodes.len() > 1
-        && cx.rules.lists_all_clients()
-    {
+    let can_query_other_nodes = cx.view.map.nodes.len() > 1 && cx.rules.lists_all_clients();
+    if is_global && state.mode().proxies() && can_query_other_nodes {
         let batch = Request::Command(state.client.id, &args.to_request()).into();
         return Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format));
     }

@@ -110,9 +110,8 @@ fn new_change_time(gateway: &Gateway) -> ChangeTime {
 /// `CONFIG SET requirepass`, which sets the default user's only password.
 fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if args.len() > 4 {
-        return Err(
-            "ERR requirepass concerns the whole cluster: set it in a command of its own".into()
-        );
+        let error = "ERR requirepass concerns the whole cluster: set it in a command of its own";
+        return Err(error.into());
     }
     let rule = if args.at(3).is_empty() { b"nopass".to_vec() } else { [b">", args.at(3)].concat() };
     edit_users(gateway, state, Edit::Set(DEFAULT_USER.to_vec(), vec![b"resetpass".to_vec(), rule]))
@@ -157,9 +156,8 @@ pub(super) fn config_rewrite(
         parameters.extend(kind.parameters(&value).unwrap_or_default());
         cluster_settings.set(name, &value);
     }
-    if !stores_settings(gateway)
-        && (!cluster_settings.is_empty() || gateway.pubsub.notifications.classes != 0)
-    {
+    let has_settings = !cluster_settings.is_empty() || gateway.pubsub.notifications.classes != 0;
+    if has_settings && !stores_settings(gateway) {
         return Err(VERSION_TOO_OLD.into());
     }
     if cluster_settings.is_empty() {
@@ -218,9 +216,8 @@ impl Gateway {
             "off,sunstar::audit=info",
         ];
         let parameters = &self.cx.stats.parameters;
-        parameters
-            .is_changed(Parameter::LogLevel)
-            .then(|| FILTERS[parameters.get_usize(Parameter::LogLevel)])
+        let is_changed = parameters.is_changed(Parameter::LogLevel);
+        is_changed.then(|| FILTERS[parameters.get_usize(Parameter::LogLevel)])
     }
 
     /// Returns the settings that were made before the cluster supported storing them, and that should be stored now.

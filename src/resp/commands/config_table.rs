@@ -299,9 +299,8 @@ impl ConfigChanges {
                 && !gateway.cx.rules.has_provisioning_settings() =>
             {
                 if kind.normalize(text)? != value_of(gateway, listener, setting) {
-                    return Err(
-                        "it needs cluster version 6: finish the upgrade of all nodes".to_owned()
-                    );
+                    let error = "it needs cluster version 6: finish the upgrade of all nodes";
+                    return Err(error.to_owned());
                 }
             }
             MinReplicas if text.parse().is_ok_and(|it: usize| it > replicas) => {
@@ -311,10 +310,8 @@ impl ConfigChanges {
             }
             Node(..) | OutputLimits => self.parameters.extend(kind.parameters(text)?),
             KeyspaceEvents => {
-                self.add_keyspace_events(
-                    parse_event_classes(text)?,
-                    gateway.cx.listeners.has_standalone(),
-                );
+                let classes = parse_event_classes(text)?;
+                self.add_keyspace_events(classes, gateway.cx.listeners.has_standalone());
             }
             _ => self.cluster_settings.set(name, &kind.normalize(text)?),
         }

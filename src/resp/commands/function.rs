@@ -108,12 +108,9 @@ pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     args.check_max_count(4)?;
-    let policy = ["APPEND", "FLUSH", "REPLACE"]
-        .into_iter()
-        .find(|it| args.len() == 3 || args.is_word(3, it))
-        .ok_or(
-            "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
-        )?;
+    let error = "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
+    let mut policies = ["APPEND", "FLUSH", "REPLACE"].into_iter();
+    let policy = policies.find(|it| args.len() == 3 || args.is_word(3, it)).ok_or(error)?;
     let sources = payload::read_functions(args.at(2))
         .map_err(|_| "ERR DUMP payload version or checksum are wrong")?;
     store_libraries(gateway, state, b"RESTORE", policy, &sources)

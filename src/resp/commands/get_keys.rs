@@ -75,10 +75,8 @@ fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPositio
 fn keys_with_bad_count(args: Args<'_>, at: usize, destination: &[KeyPosition]) -> Vec<KeyPosition> {
     let count = leading_integer(args.at(at)).filter(|count| (1..args.len() - at).contains(count));
     let Some(count) = count else { return Vec::new() };
-    (at + 1..=at + count)
-        .chain(destination.iter().map(|key| key.0))
-        .map(|at| (at, Access::empty()))
-        .collect()
+    let positions = (at + 1..=at + count).chain(destination.iter().map(|key| key.0));
+    positions.map(|at| (at, Access::empty())).collect()
 }
 
 /// Parses like C's `atoi`, which keeps the low 32 bits. `None` unless the text begins with a number that is not negative.

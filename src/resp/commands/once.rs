@@ -40,9 +40,8 @@ fn validate_inner_command(
     args: Args<'_>,
 ) -> Result<(&'static Command, Vec<Slot>), String> {
     let own = args.skip(ONCE_INNER_INDEX);
-    let inner = Command::named(own.at(0))
-        .ok_or_else(|| unknown_command(own))?
-        .resolve_subcommand(own.get(1));
+    let container = Command::named(own.at(0)).ok_or_else(|| unknown_command(own))?;
+    let inner = container.resolve_subcommand(own.get(1));
     if !inner.arity_ok(own.len()) {
         return Err(wrong_arity(inner.name));
     }

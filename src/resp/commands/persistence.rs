@@ -77,9 +77,8 @@ pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         return Err(NO_REPLICAS.into());
     }
     let (command, user) = (state.command(), state.auth.login.as_ref().map(Login::user));
-    if !user
-        .is_some_and(|user| user.permits(CommandRequest::by_name(command), Some(KeyAccess::READ)))
-    {
+    let request = CommandRequest::by_name(command);
+    if !user.is_some_and(|user| user.permits(request, Some(KeyAccess::READ))) {
         return Err("NOPERM No permissions to read every key".into());
     }
     gateway.acl.await_current_users(&mut gateway.cx, state, command)?;

@@ -70,11 +70,8 @@ pub(super) fn unsubscribe(
     args: Args<'_>,
 ) -> Verdict {
     let kind = subscription_kind(state);
-    let names = if args.len() > 1 {
-        args.iter_from(1).map(Vec::from).collect()
-    } else {
-        state.channels(kind)
-    };
+    let requested: Vec<_> = args.iter_from(1).map(Vec::from).collect();
+    let names = if requested.is_empty() { state.channels(kind) } else { requested };
     if names.is_empty() {
         state.write_ack(UNSUBSCRIBE_NAMES, kind, None);
     }

@@ -62,11 +62,9 @@ pub(super) fn serve_script_kill(gateway: &Gateway, caller: u64, args: Args<'_>) 
     if let Ok(threshold_ms @ 1..) = threshold_ms {
         killer.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
-    PubSubReply {
-        match_count: gateway.router.has_script_started_by(cx, start).into(),
-        names: killer.has_stopped_since(start).then(|| KILLED.to_vec()).into_iter().collect(),
-        is_partial: false,
-    }
+    let match_count = gateway.router.has_script_started_by(cx, start).into();
+    let names = killer.has_stopped_since(start).then(|| KILLED.to_vec()).into_iter().collect();
+    PubSubReply { match_count, names, is_partial: false }
 }
 
 fn query_stopped_scripts(

@@ -146,24 +146,19 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
     let master_names: Vec<String> = gateway.sentinel.master_names.iter().cloned().collect();
     let names: BTreeSet<String> =
         listed_names(&gateway.cx).map(str::to_owned).chain(master_names.iter().cloned()).collect();
+    let has_names = !master_names.is_empty();
     for (event, addresses) in &update.events {
-        announce_to_subscribers(
-            &mut gateway.cx,
-            event.channel(),
-            !master_names.is_empty(),
-            |cx, listener| {
-                let position = cx.listeners.standalone_index(listener);
-                let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-                let master =
-                    cx.view.standalone_address(update.master, position).unwrap_or_default();
-                let master = format!("{} {}", master.0, master.1);
-                let message = |name| match event {
-                    SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
-                    _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
-                };
-                names.iter().map(message).collect()
-            },
-        );
+        announce_to_subscribers(&mut gateway.cx, event.channel(), has_names, |cx, listener| {
+            let position = cx.listeners.standalone_index(listener);
+            let (host, port) = host_and_port(addresses, position).unwrap_or_default();
+            let master = cx.view.standalone_address(update.master, position).unwrap_or_default();
+            let master = format!("{} {}", master.0, master.1);
+            let message = |name| match event {
+                SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
+                _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
+            };
+            names.iter().map(message).collect()
+        });
     }
     if update.has_new_node && gateway.cx.settings.core == 0 {
         share_master_names(gateway, &master_names);

@@ -80,11 +80,8 @@ impl Argument {
     }
 
     fn from_word(word: &'static str) -> Self {
-        let (token, kind) = if is_token(word) {
-            (Some(word), ArgumentKind::Token)
-        } else {
-            (None, ArgumentKind::Value)
-        };
+        let token = is_token(word).then_some(word);
+        let kind = if token.is_some() { ArgumentKind::Token } else { ArgumentKind::Value };
         Self { name: word, token, kind, is_optional: false, is_repeated: false }
     }
 

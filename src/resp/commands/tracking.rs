@@ -96,9 +96,8 @@ impl<'a> TrackingArgs<'a> {
         let overlapping = overlapping_prefixes(&self.prefixes);
         for (at, &own) in self.prefixes.iter().enumerate() {
             let longer = prefixes.range::<[u8], _>((Included(own), Unbounded)).next();
-            if let Some(other) =
-                prefix_of(&prefixes, own).or(longer.filter(|it| it.starts_with(own)))
-            {
+            let longer = longer.filter(|it| it.starts_with(own));
+            if let Some(other) = prefix_of(&prefixes, own).or(longer) {
                 return Err(error(own, "an existing", other));
             }
             let mut later = self.prefixes[at + 1..].iter();

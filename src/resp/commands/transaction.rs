@@ -48,11 +48,8 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         cx.stats.statistics.record_nested_calls(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
-        let shape = if transaction.keyless_commands.is_empty() {
-            ReplyShape::Transaction
-        } else {
-            ReplyShape::PartialExec
-        };
+        let is_whole = transaction.keyless_commands.is_empty();
+        let shape = if is_whole { ReplyShape::Transaction } else { ReplyShape::PartialExec };
         let status = router.begin_planned_command(cx, state, command, shape, plan, work);
         if shape == ReplyShape::PartialExec && status == Verdict::InFlight {
             state.multi.exec =

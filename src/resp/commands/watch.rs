@@ -59,9 +59,8 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let (watched, database) = (&mut state.multi.watched, state.modes.database);
     let (mut new, mut named, mut bytes) =
         (BTreeMap::<Slot, KeyVersions>::new(), BTreeSet::new(), 0);
-    for key in
-        args.iter_from(1).filter(|key| !watched.contains(database, key) && named.insert(*key))
-    {
+    let requested = args.iter_from(1);
+    for key in requested.filter(|key| !watched.contains(database, key) && named.insert(*key)) {
         bytes += Watchlist::size_of(key);
         if watched.bytes + bytes > WATCHED_BYTES_MAX {
             return gateway.cx.reject(state, command, "ERR too many keys are watched");
@@ -81,10 +80,8 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
         for (slot, versions) in new {
             let keys = versions.iter().map(|(key, _)| &key[..]);
-            steps.read(
-                Step { slot, tag: READ_VERSIONS_TAG },
-                iter::once(&b"VERSION"[..]).chain(keys),
-            );
+            let words = iter::once(&b"VERSION"[..]).chain(keys);
+            steps.read(Step { slot, tag: READ_VERSIONS_TAG }, words);
         }
     })
 }

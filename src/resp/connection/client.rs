@@ -67,7 +67,6 @@ impl Client {
         listener: Listener,
         now: Time,
     ) -> Self {
-        let (name, library, library_version) = (Vec::new(), Vec::new(), Vec::new());
         Self {
             id,
             address,
@@ -75,9 +74,9 @@ impl Client {
             listener,
             connected_at: now,
             last_active: now,
-            name,
-            library,
-            library_version,
+            name: Vec::new(),
+            library: Vec::new(),
+            library_version: Vec::new(),
             supports_redirect: false,
             sentinel_usage: SentinelUsage::default(),
         }

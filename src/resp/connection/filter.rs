@@ -85,9 +85,8 @@ impl Filter {
     }
 
     pub(crate) fn has_id_or_address(&self) -> bool {
-        self.criteria
-            .iter()
-            .any(|it| matches!(it, (Criterion::Ids(_) | Criterion::Address(_), true)))
+        let mut criteria = self.criteria.iter();
+        criteria.any(|it| matches!(it, (Criterion::Ids(_) | Criterion::Address(_), true)))
     }
 
     pub(crate) fn matches(&self, connection: &Connection, now: Time) -> bool {

@@ -78,29 +78,24 @@ impl LoggedReads {
 
 impl PipelineRetry {
     fn rejection(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
+        use Rejection::{DiskFull, MemoryFull, SessionsFull};
         let is_read = pending.access.mode == AccessMode::LoggedRead;
         let is_keyed = pending.command.id.is_keyed();
-        let rejection = match completion.outcome {
+        match completion.outcome {
             // A read has no effect, so it can be retried even if its outcome is unknown.
-            Outcome::Unknown(_) if is_read => Rejection::TimedOut,
+            Outcome::Unknown(_) if is_read => Some(Rejection::TimedOut),
             Outcome::Rejected(reason) if completion.evidence.place == Place::default() => {
                 match reason {
-                    Rejection::MemoryFull | Rejection::DiskFull | Rejection::SessionsFull
-                        if is_read =>
-                    {
-                        Rejection::Overloaded
-                    }
-                    Rejection::MemoryFull if is_keyed => reason,
-                    _ if is_read => reason,
-                    _ => return None,
+                    MemoryFull | DiskFull | SessionsFull if is_read => Some(Rejection::Overloaded),
+                    MemoryFull if is_keyed => Some(reason),
+                    _ => is_read.then_some(reason),
                 }
             }
             _ => {
                 self.maybe_executed.push((pending.access.slot, pending.index));
-                return None;
+                None
             }
-        };
-        Some(rejection)
+        }
     }
 
     /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.

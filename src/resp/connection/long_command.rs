@@ -70,9 +70,8 @@ impl LongCommand {
         match self {
             Self::Receiving(stream, collected) => {
                 while let Some(part) = stream.feed(bytes)? {
-                    if let Err(error) =
-                        collected.add_chunk(part, stream.arguments_left() == 0, limits)
-                    {
+                    let is_last = stream.arguments_left() == 0;
+                    if let Err(error) = collected.add_chunk(part, is_last, limits) {
                         *self = Self::Refused(stream.clone());
                         return Ok(Some(error));
                     }

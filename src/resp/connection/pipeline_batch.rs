@@ -200,11 +200,8 @@ impl PipelineBatch {
         let queue = self.queue.as_ref().filter(|_| self.routing != BatchRouting::Locked);
         let queued = queue.map_or(0, |queue| queue.len());
         let waiting = queued + self.deferred_publishes.len();
-        (waiting > 0 && waiting >= self.in_flight).then_some(if queued > 0 {
-            UnsentWork::Commands
-        } else {
-            UnsentWork::Publishes
-        })
+        let work = if queued > 0 { UnsentWork::Commands } else { UnsentWork::Publishes };
+        (waiting > 0 && waiting >= self.in_flight).then_some(work)
     }
 
     /// Records a command's outcome. Returns whether the command was requeued to be retried without logged reads.
@@ -232,10 +229,8 @@ impl PipelineBatch {
 
     /// Whether a read is in flight that a write to `slot` must be ordered after.
     fn has_read_of_slot(&self, slot: Slot) -> bool {
-        self.in_flight > 0
-            && self
-                .used_slots
-                .is_slot_read(self.ordering_access(AccessMode::Write.on_slot(slot)).slot)
+        let write = AccessMode::Write.on_slot(slot);
+        self.in_flight > 0 && self.used_slots.is_slot_read(self.ordering_access(write).slot)
     }
 
     const fn has_capacity(&self, mode: AccessMode) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_wire::resp::{Protocol, Writer};
 
+use super::replies::Replies;
 use super::state::Connection;
 use super::tracking::{Redirect, StaleKeys, write_invalidation};
 
@@ -23,15 +24,13 @@ impl Connection {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
             tracking.is_all_stale = !tracking.in_flight_read_keys.is_empty();
-            tracking
-                .changed_during_script
-                .iter_mut()
-                .for_each(|changed| changed.all_changed = true);
+            if let Some(changed) = &mut tracking.changed_during_script {
+                changed.all_changed = true;
+            }
             return self.invalidate(None);
         };
-        tracking
-            .stale_keys
-            .extend(keys.extract_if(.., |key| tracking.in_flight_read_keys.contains(key)));
+        let being_read = keys.extract_if(.., |key| tracking.in_flight_read_keys.contains(key));
+        tracking.stale_keys.extend(being_read);
         self.invalidate(Some(keys));
     }
 
@@ -52,12 +51,8 @@ impl Connection {
         if let Some(redirection) = self.tracking_redirect_mut() {
             redirection.unsent_invalidations.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
-            let replies = &mut self.replies;
-            let out = if self.multi.exec.is_some() {
-                &mut replies.push_messages
-            } else {
-                &mut replies.out
-            };
+            let Replies { out, push_messages, .. } = &mut self.replies;
+            let out = if self.multi.exec.is_some() { push_messages } else { out };
             write_invalidation(&stale, &mut Writer::new(out, Protocol::Resp3));
         }
     }
@@ -74,12 +69,9 @@ impl Connection {
 
     /// Sends a push message. It waits for the commands in flight, whose replies may be part of an `EXEC` reply.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
-        let out = if self.maybe_release_pushes() {
-            &mut self.replies.out
-        } else {
-            &mut self.replies.push_messages
-        };
-        write(&mut Writer::new(out, self.replies.protocol));
+        let may_send = self.maybe_release_pushes();
+        let Replies { out, push_messages, protocol, .. } = &mut self.replies;
+        write(&mut Writer::new(if may_send { out } else { push_messages }, *protocol));
     }
 
     /// Sends a message of Pub/Sub: the words in `head`, which say where it was published, and then its `payload`.

@@ -81,17 +81,15 @@ pub(crate) enum QueueReason {
 
 impl Default for Queue {
     fn default() -> Self {
-        let (commands, calls, locks, sent_at, tried_count, unexecuted_count, outage_failure) =
-            Default::default();
         Self {
-            commands,
-            calls,
-            locks,
+            commands: VecDeque::new(),
+            calls: Vec::new(),
+            locks: Vec::new(),
             send_window: IN_FLIGHT_COMMANDS_MAX,
-            sent_at,
-            tried_count,
-            unexecuted_count,
-            outage_failure,
+            sent_at: Time(0),
+            tried_count: 0,
+            unexecuted_count: 0,
+            outage_failure: None,
         }
     }
 }

@@ -247,13 +247,6 @@ impl Connection {
         }
     }
 
-    /// Marks the current command as in flight, and returns the position of its reply.
-    #[inline]
-    fn begin_command(&mut self, access: impl Into<Access>) -> u64 {
-        self.batch.add(access.into());
-        self.replies.reserve_position()
-    }
-
     /// Marks the current command as in flight to a group.
     #[inline]
     pub(crate) fn begin_call(
@@ -263,18 +256,16 @@ impl Connection {
         shape: ReplyShape,
         start: Time,
     ) -> Pending {
-        let (index, no_reply) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
-        let (connection, batch_offset) = (self.id, self.input.command_offset);
-        let database = self.modes.database;
+        self.batch.add(access);
         Pending {
-            connection,
-            index,
-            no_reply,
+            connection: self.id,
+            index: self.replies.reserve_position(),
+            no_reply: self.replies.mode != ReplyMode::On,
             shape,
             command,
             access,
-            database,
-            batch_offset,
+            database: self.modes.database,
+            batch_offset: self.input.command_offset,
             start,
         }
     }
@@ -361,11 +352,10 @@ impl Connection {
 
     /// Saves the raw commands of the batch that has just started, for a retry, if it sends reads through the log.
     pub(crate) fn save_batch_for_retry(&mut self, raw_commands: &[u8]) {
-        if self.batch.in_flight > 0
-            && self.batch.used_slots.command_count(AccessMode::LoggedRead) > 0
-        {
-            let (raw_commands, maybe_executed) =
-                (raw_commands.to_vec(), Vec::with_capacity(self.batch.in_flight));
+        let PipelineBatch { in_flight, ref used_slots, .. } = self.batch;
+        if in_flight > 0 && used_slots.command_count(AccessMode::LoggedRead) > 0 {
+            let raw_commands = raw_commands.to_vec();
+            let maybe_executed = Vec::with_capacity(in_flight);
             let retry = PipelineRetry { raw_commands, maybe_executed, ..PipelineRetry::default() };
             self.batch.logged_reads.retry_state = Some(Box::new(retry));
         }

@@ -125,9 +125,8 @@ impl Context {
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });
         }
         self.flow_control.paused_connections.insert(state.id);
-        self.flow_control
-            .recheck_paused_at
-            .get_or_insert(self.now + Micros(CLIENT_STUCK_AFTER.0 / 2));
+        let recheck_at = self.now + Micros(CLIENT_STUCK_AFTER.0 / 2);
+        self.flow_control.recheck_paused_at.get_or_insert(recheck_at);
         true
     }
 

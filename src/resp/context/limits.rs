@@ -106,10 +106,8 @@ impl Context {
             let is_slow = state.replies.over_soft_limit_since.is_some_and(is_long_ago);
             let active_at = state.client.last_active.max(state.replies.last_read_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
-            let is_idle = is_silent
-                && !state.is_waiting()
-                && !state.modes.is_monitor
-                && state.subscriber.is_none();
+            let is_listening = state.modes.is_monitor || state.subscriber.is_some();
+            let is_idle = is_silent && !state.is_waiting() && !is_listening;
             let uses_sentinel =
                 state.client.sentinel_usage.sent_sentinel_command || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
@@ -131,9 +129,6 @@ impl Context {
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.receives_pushes() {
-        ClientClass::PubSub.limits()
-    } else {
-        ClientClass::Normal.limits()
-    }
+    let class = if state.receives_pushes() { ClientClass::PubSub } else { ClientClass::Normal };
+    class.limits()
 }

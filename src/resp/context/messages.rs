@@ -25,10 +25,8 @@ impl Pause {
 
     /// Combines two pauses into one, with the later end and the stricter mode.
     pub(super) fn merge(self, other: Self) -> Self {
-        Self {
-            until: self.until.max(other.until),
-            writes_only: self.writes_only && other.writes_only,
-        }
+        let until = self.until.max(other.until);
+        Self { until, writes_only: self.writes_only && other.writes_only }
     }
 }
 

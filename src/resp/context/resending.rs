@@ -73,17 +73,15 @@ impl Context {
             let can_send =
                 |it: &QueuedCommand| is_overtaken(it) || reached.allows(it.pending.access);
             let Some(command) = queue.pop_if(can_send) else { break };
-            let pending = command.pending;
-            if let (true, QueueReason::Refused(rejection)) =
-                (is_overtaken(&command), &command.reason)
+            let pending @ Pending { index, no_reply, .. } = command.pending;
+            if let QueueReason::Refused(rejection) = command.reason
+                && is_overtaken(&command)
             {
-                let outcome = Outcome::Rejected(*rejection);
-                state.complete(pending.index, pending.no_reply, |it| {
-                    pending.write_reply(&outcome, it);
-                });
+                let outcome = Outcome::Rejected(rejection);
+                state.complete(index, no_reply, |writer| pending.write_reply(&outcome, writer));
                 let timing =
                     Timing { end: self.wall_time(), elapsed: self.now.since(pending.start) };
-                self.stats.record_completed(state, pending.index, pending.command, timing);
+                self.stats.record_completed(state, index, pending.command, timing);
             } else {
                 reached.add(pending.access);
                 self.resubmit(state, pending, &fallback.raw_commands[pending.batch_offset..]);

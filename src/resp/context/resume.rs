@@ -51,9 +51,8 @@ impl Context {
             match stall {
                 UnsentWork::Commands => self.resend(connection),
                 UnsentWork::Publishes => {
-                    self.outbox
-                        .ready_publishes
-                        .extend(std::mem::take(&mut state.batch.deferred_publishes));
+                    let publishes = std::mem::take(&mut state.batch.deferred_publishes);
+                    self.outbox.ready_publishes.extend(publishes);
                 }
             }
             return self.resume_connection(connection);

@@ -50,7 +50,7 @@ impl Context {
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
-            (self.submit(native, Some(slot)), shape)
+            (self.submit(native, None, slot), shape)
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
             write_call_prefix(scope, command, &mut head);
@@ -80,7 +80,7 @@ impl Context {
         };
         // The arguments go from where they were received straight into the frame.
         let write = |out: &mut Vec<u8>| args.iter_from(0).for_each(|it| push_argument(out, it));
-        self.submit_with_tail(call, Some(&Tail::new(args.size(), &write)), Some(slot))
+        self.submit(call, Some(&Tail::new(args.size(), &write)), slot)
     }
 
     /// Submits a call of any length to the client core.
@@ -94,9 +94,7 @@ impl Context {
             return Err(CommandError::CallTooLong(call.len()));
         }
         if !self.calls.client.is_long(call.len()) {
-            return call.with_bytes(|call| {
-                self.submit(client::Command::CallSlot { slot, call, reads }, Some(slot))
-            });
+            return call.with_bytes(|call| self.submit_short_call(slot, call, reads));
         }
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
         self.calls.long_calls.push(ticket, slot, call, reads);
@@ -166,25 +164,27 @@ impl Context {
         Verdict::InFlight
     }
 
-    /// Gives a command to the client core, and returns the ticket of its outcome. `slot` saves hashing the key again.
+    /// Submits a call that needs no chunking to the client core, and returns the ticket of its outcome.
+    pub(crate) fn submit_short_call(
+        &mut self,
+        slot: Slot,
+        call: &[u8],
+        reads: bool,
+    ) -> Result<usize, CommandError> {
+        self.submit(client::Command::CallSlot { slot, call, reads }, None, slot)
+    }
+
+    /// Gives a command to the client core, and returns the ticket of its outcome. `tail` writes the command's last
+    /// bytes straight into the frame. `slot` saves hashing the key again.
     pub(crate) fn submit(
         &mut self,
         native: client::Command<'_>,
-        slot: Option<Slot>,
-    ) -> Result<usize, CommandError> {
-        self.submit_with_tail(native, None, slot)
-    }
-
-    /// Like [`Self::submit`], for a command whose last bytes are written straight into the frame.
-    pub(crate) fn submit_with_tail(
-        &mut self,
-        native: client::Command<'_>,
         tail: Option<&Tail<'_>>,
-        slot: Option<Slot>,
+        slot: Slot,
     ) -> Result<usize, CommandError> {
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
         let taken =
-            self.calls.client.submit_with_tail(self.now, ticket as u64, (native, tail), slot);
+            self.calls.client.submit_with_tail(self.now, ticket as u64, (native, tail), Some(slot));
         if taken.is_err() && ticket < self.calls.pending.len() {
             self.calls.free_tickets.push(ticket);
         }
@@ -205,9 +205,8 @@ impl Context {
     /// requests are fire-and-forget: if one is lost, its placeholders expire.
     pub(crate) fn unwatch(&mut self, watched: &[WatchedKey]) {
         let mut calls = BTreeMap::new();
-        for WatchedKey { key, version, .. } in
-            watched.iter().filter(|it| it.version.contains(&MISSING_KEY_MARK))
-        {
+        let missing_keys = watched.iter().filter(|it| it.version.contains(&MISSING_KEY_MARK));
+        for WatchedKey { key, version, .. } in missing_keys {
             let call = calls.entry(Slot::of_key(key)).or_insert_with(|| call_of(["UNWATCH"]));
             push_argument(call, key);
             push_argument(call, version);
@@ -219,8 +218,7 @@ impl Context {
 
     /// Sends a write and ignores its outcome.
     pub(crate) fn fire_and_forget(&mut self, slot: Slot, call: &[u8]) {
-        let native = client::Command::CallSlot { slot, call, reads: false };
-        let ticket = self.submit(native, Some(slot));
+        let ticket = self.submit_short_call(slot, call, false);
         // End the ordered chain of requests, so that a client's next command does not depend on this unrelated write.
         self.calls.client.break_chain();
         let Ok(ticket) = ticket else { return };

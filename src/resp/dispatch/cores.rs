@@ -52,12 +52,10 @@ impl Gateway {
                 self.tracker.set_core_tracking(&mut self.cx, from, tracks);
             }
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
-            MessageBody::TrackingBarrier(number) => {
-                self.cx.send_to(from, MessageBody::TrackingBarrierAck(number));
+            MessageBody::TrackingBarrier(id) => {
+                self.cx.send_to(from, MessageBody::TrackingBarrierAck(id));
             }
-            MessageBody::TrackingBarrierAck(number) => {
-                self.tracking_barriers.mark_caught_up(number);
-            }
+            MessageBody::TrackingBarrierAck(id) => self.tracking_barriers.mark_caught_up(id),
             MessageBody::Invalidations { source, target, stale_keys } => {
                 self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale_keys);
             }

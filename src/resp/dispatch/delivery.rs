@@ -31,9 +31,8 @@ impl Gateway {
     /// Takes back the buffer of an [`Output::Send`], to be used for later replies. Optional: it saves one
     /// allocation per send.
     pub fn recycle_buffer(&mut self, mut bytes: Vec<u8>) {
-        if self.cx.outbox.spare_buffers.len() < SPARE_BUFFERS_MAX
-            && bytes.capacity() <= SPARE_CAPACITY_MAX
-        {
+        let needs_spares = self.cx.outbox.spare_buffers.len() < SPARE_BUFFERS_MAX;
+        if needs_spares && bytes.capacity() <= SPARE_CAPACITY_MAX {
             bytes.clear();
             self.cx.outbox.spare_buffers.push(bytes);
         }
@@ -167,11 +166,8 @@ impl Gateway {
         if pending.is_blocking() {
             let (reply, is_stored_in_group) =
                 (reply.expect("it is no read"), number == Applied::SERVED);
-            return self.advance_blocked_command(
-                ticket,
-                pending,
-                WaitOutcome::Replied { reply, is_stored_in_group },
-            );
+            let outcome = WaitOutcome::Replied { reply, is_stored_in_group };
+            return self.advance_blocked_command(ticket, pending, outcome);
         }
         record_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
@@ -179,9 +175,8 @@ impl Gateway {
 
     /// Advances the pipelines that are ordered by key locks, and delivers the replies that become ready.
     pub(super) fn advance_sequencer(&mut self) {
-        for (pending, reply) in
-            self.router.sequencer.advance(&mut self.cx, &self.router.coordination)
-        {
+        let replies = self.router.sequencer.advance(&mut self.cx, &self.router.coordination);
+        for (pending, reply) in replies {
             self.dispatch_reply(pending, reply);
         }
         self.cx.outbox.answered_connections.dedup();
@@ -223,18 +218,15 @@ impl Gateway {
     fn advance_blocked_command(&mut self, ticket: usize, pending: Pending, progress: WaitOutcome) {
         match self.pops.push_backs.remove(&ticket) {
             Some(it) => self.pops.advance_push_back(&mut self.cx, ticket, it, progress),
-            None => {
-                self.pops.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
-            }
+            None => self.pops.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress),
         }
     }
 
     /// Returns the next output for a connection that needs flushing: its replies, and then perhaps its close.
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
         let mut state = self.cx.connections.get_mut(connection)?;
-        if let Some(redirection) =
-            state.tracking_redirect_mut().filter(|it| !it.unsent_invalidations.is_empty())
-        {
+        let redirection = state.tracking_redirect_mut();
+        if let Some(redirection) = redirection.filter(|it| !it.unsent_invalidations.is_empty()) {
             let (target, unsent) =
                 (redirection.target, std::mem::take(&mut redirection.unsent_invalidations));
             self.tracker.redirect_invalidations(&mut self.cx, connection, target, unsent);

@@ -220,10 +220,9 @@ impl Gateway {
     ///
     /// It may be in the past, and may be earlier than necessary.
     pub fn deadline(&self) -> Option<Time> {
-        let pause = self.cx.postponed.pause.map(|pause| pause.until);
-        [
+        let deadlines = [
             self.cx.calls.client.deadline(),
-            pause,
+            self.cx.postponed.pause.map(|pause| pause.until),
             self.cx.postponed.retry_at,
             self.cx.next_client_check(),
             self.cx.disconnect_deadline(),
@@ -235,10 +234,8 @@ impl Gateway {
             self.sentinel.deadline(),
             self.scripts.loader.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// The address at which native clients reach this node, from [`Settings`](crate::Settings).

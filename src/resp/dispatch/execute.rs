@@ -74,9 +74,8 @@ impl Gateway {
         {
             return self.after_command(state, Some(resolved), args, status);
         }
-        if matches!(resolved.id, Id::PING | Id::ROLE | Id::INFO)
-            || self.cx.health.needs_command_check()
-        {
+        let is_health_check = matches!(resolved.id, Id::PING | Id::ROLE | Id::INFO);
+        if is_health_check || self.cx.health.needs_command_check() {
             self.cx.update_availability(self.acl.users_freshness());
             if let Err(status) = self.cx.check_availability(state, resolved) {
                 return self.after_command(state, Some(resolved), args, status);

@@ -74,13 +74,9 @@ impl Gateway {
 
     fn size_limits(&self) -> SizeLimits<'_> {
         let parameters = &self.cx.stats.parameters;
-        let has_long_values = self.cx.rules.has_long_values();
+        let bulk_len_max = parameters.get_usize(Parameter::ArgumentBytesMax);
         SizeLimits {
-            argument_max: if has_long_values {
-                parameters.get_usize(Parameter::ArgumentBytesMax)
-            } else {
-                VALUE_MAX
-            },
+            argument_max: if self.cx.rules.has_long_values() { bulk_len_max } else { VALUE_MAX },
             command_max: parameters.get_usize(Parameter::QueryBufferMax),
             budget: &self.cx.budget,
         }

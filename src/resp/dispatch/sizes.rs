@@ -62,16 +62,16 @@ fn check_all_sizes(
     let is_short =
         || args.size() <= NON_DATA_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
     match command.id {
-        Id::ONCE => match Command::named(args.at(ONCE_INNER_INDEX))
-            .map(|it| it.resolve_subcommand(args.get(ONCE_INNER_INDEX + 1)))
-        {
-            Some(inner)
-                if inner.id != Id::ONCE && inner.arity_ok(args.len() - ONCE_INNER_INDEX) =>
-            {
-                check_all_sizes(cx, state, inner, args.skip(ONCE_INNER_INDEX))
+        Id::ONCE => {
+            let inner_args = args.skip(ONCE_INNER_INDEX);
+            let container = Command::named(inner_args.at(0));
+            match container.map(|it| it.resolve_subcommand(inner_args.get(1))) {
+                Some(inner) if inner.id != Id::ONCE && inner.arity_ok(inner_args.len()) => {
+                    check_all_sizes(cx, state, inner, inner_args)
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        },
+        }
         Id::ECHO | Id::PING | Id::WATCH => Ok(()),
         _ if command.runs_script() && args.at(1).len() > VALUE_MAX => Err(SCRIPT_TOO_LARGE.into()),
         id if id.is_keyed() || command.runs_script() || command.publishes() || is_short() => Ok(()),

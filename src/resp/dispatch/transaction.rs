@@ -43,9 +43,8 @@ impl Gateway {
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
-            let Some((script, script_args)) =
-                write_queued_script(self, state, database, command, args)
-            else {
+            let queued = write_queued_script(self, state, database, command, args);
+            let Some((script, script_args)) = queued else {
                 return Verdict::Wait;
             };
             (writes, rest) = (script.access_mode == AccessMode::Write, script_args);

@@ -55,17 +55,15 @@ impl Outages {
         slot: Option<Slot>,
         outcome: &Outcome<'_>,
     ) {
-        match (outcome, slot) {
-            (Outcome::Applied(applied), _) if !self.unresponsive_groups.is_empty() => {
+        match outcome {
+            Outcome::Applied(applied) if !self.unresponsive_groups.is_empty() => {
                 self.unresponsive_groups.remove(&applied.place.group);
             }
-            (
-                Outcome::Rejected(
-                    Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut,
-                )
-                | Outcome::Unknown(Doubt::TimedOut),
-                Some(slot),
-            ) => {
+            Outcome::Rejected(
+                Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut,
+            )
+            | Outcome::Unknown(Doubt::TimedOut) => {
+                let Some(slot) = slot else { return };
                 let group = view.group_of(slot);
                 self.has_new_outage |= !self.is_down(group);
                 self.unresponsive_groups.insert(group);

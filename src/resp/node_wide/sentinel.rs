@@ -130,9 +130,8 @@ impl Sentinel {
                 (Some(cx.now + VIEW_SETTLE_TIME), self.announce_delays.saturating_add(1));
             return None;
         }
-        let master = leader
-            .filter(|&it| is_up(it))
-            .or_else(|| Some(live_standalone_nodes(view).next()?.0))?;
+        let live_leader = leader.filter(|&it| is_up(it));
+        let master = live_leader.or_else(|| Some(live_standalone_nodes(view).next()?.0))?;
         let previous = self.announced_master.replace(master);
         let demoted = previous.filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
         let mut update = Announcement { master, events: Vec::new(), has_new_node: false };

@@ -73,10 +73,8 @@ fn plan_one_slot(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
     let (mode, slot) = (work.access_mode(), work.slots[0]);
     let access = if names_all { mode.on_slot(slot) } else { mode.on_any_slot_via(slot) };
-    let plain = Plan {
-        is_exclusive: work.size + CALL_PREFIX_BYTES > at.call_bytes_max,
-        ..Plan::new(Route::OneGroup(CallKind::Plain), access)
-    };
+    let is_exclusive = work.size + CALL_PREFIX_BYTES > at.call_bytes_max;
+    let plain = Plan { is_exclusive, ..Plan::new(Route::OneGroup(CallKind::Plain), access) };
     match at.routing {
         BatchRouting::MultiGroup | BatchRouting::Locked if may_join_locked_batch(work, at) => {
             Plan::new(Route::LockedBatch, access)
@@ -131,9 +129,8 @@ fn blocking_route(work: CommandSummary<'_>, at: PlanContext<'_>) -> Route {
     } else if !at.redis_mode.proxies() {
         Route::CrossSlot
     } else if !work.has(Traits::RESUMED | Traits::ONCE) && at.view.are_in_one_group(work.slots) {
-        Route::Blocking(BlockingLocation::OneGroup {
-            may_move_to_gateway: at.has_cross_group_txns() && at.rules.hands_back_waits(),
-        })
+        let may_move_to_gateway = at.has_cross_group_txns() && at.rules.hands_back_waits();
+        Route::Blocking(BlockingLocation::OneGroup { may_move_to_gateway })
     } else if at.has_cross_group_txns() || may_split {
         Route::Blocking(BlockingLocation::Gateway)
     } else {
@@ -150,9 +147,8 @@ fn plan_atomic(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     let is_chained = is_local && at.pipeline_order() == OrderScope::Group && !work.has(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has(Traits::WOKEN) {
-        Route::OneGroup(CallKind::Optimistic {
-            blocks_pipeline: is_chained && at.rules.stops_chains(),
-        })
+        let blocks_pipeline = is_chained && at.rules.stops_chains();
+        Route::OneGroup(CallKind::Optimistic { blocks_pipeline })
     } else if work.has(Traits::READS) && !work.has(needs_commit) {
         Route::ValidatedRead(ReadValidation::KeysUnchanged)
     } else {
@@ -161,24 +157,15 @@ fn plan_atomic(work: CommandSummary<'_>, at: PlanContext<'_>) -> Plan {
     // Later commands could overtake a write that needs a second round trip, unless the group holds them back until it runs.
     let may_be_overtaken = !is_chained && !work.has(Traits::READS) && at.has_many_groups();
     let reports_read_keys = work.has(Traits::ANY_KEYS) && at.reports_read_keys();
-    Plan {
-        route,
-        access: if is_chained {
-            work.access_mode().on_any_slot_via(work.slots[0])
-        } else {
-            work.access_mode().into()
-        },
-        is_exclusive: may_be_overtaken
-            || reports_read_keys
-            || work.has(Traits::KEYSPACE | Traits::TRY | Traits::BULKY)
-            || at.exceeds_frame(work),
-        sharing: if may_share_commit(work, at) {
-            CommitSharing::OtherClients
-        } else {
-            CommitSharing::Never
-        },
-        reports_read_keys,
-    }
+    let mode = work.access_mode();
+    let access = if is_chained { mode.on_any_slot_via(work.slots[0]) } else { mode.into() };
+    let is_exclusive = may_be_overtaken
+        || reports_read_keys
+        || work.has(Traits::KEYSPACE | Traits::TRY | Traits::BULKY)
+        || at.exceeds_frame(work);
+    let sharing =
+        if may_share_commit(work, at) { CommitSharing::OtherClients } else { CommitSharing::Never };
+    Plan { route, access, is_exclusive, sharing, reports_read_keys }
 }
 
 /// Whether a single group seems to own all keys that the command or transaction needs.
@@ -209,12 +196,9 @@ fn plan_shared_commit(
     let may_delegate =
         is_local && at.rules.prepares_groups() && !work.has(Traits::KEYLESS | Traits::DEPENDENT);
     let own = if may_delegate { CommitSharing::ScriptInGroup } else { CommitSharing::Pipeline };
+    let writes = !work.has(Traits::READS);
     let sharing = match at.routing {
-        BatchRouting::Idle | BatchRouting::MultiGroup
-            if needs_commit && !work.has(Traits::READS) =>
-        {
-            own
-        }
+        BatchRouting::Idle | BatchRouting::MultiGroup if needs_commit && writes => own,
         BatchRouting::Merged { .. } if needs_commit => own,
         BatchRouting::Merged { single_group_tail }
             if single_group_tail < PIGGYBACK_COMMANDS_MAX =>
@@ -300,13 +284,8 @@ impl PlanContext<'_> {
 impl Plan {
     #[inline]
     const fn new(route: Route, access: Access) -> Self {
-        Self {
-            route,
-            access,
-            is_exclusive: false,
-            sharing: CommitSharing::Never,
-            reports_read_keys: false,
-        }
+        let sharing = CommitSharing::Never;
+        Self { route, access, is_exclusive: false, sharing, reports_read_keys: false }
     }
 
     fn exclusive(route: Route, mode: AccessMode) -> Self {

@@ -105,9 +105,7 @@ impl Plan {
 
     #[inline]
     pub(crate) const fn is_pipelined(self) -> bool {
-        matches!(
-            self.sharing,
-            CommitSharing::Pipeline | CommitSharing::ScriptInGroup | CommitSharing::Piggybacked
-        )
+        use CommitSharing::{Piggybacked, Pipeline, ScriptInGroup};
+        matches!(self.sharing, Pipeline | ScriptInGroup | Piggybacked)
     }
 }

@@ -204,9 +204,8 @@ impl SplitCommand {
         outcome: CallResult,
         steps: &Steps<'_>,
     ) -> Option<CallResult> {
-        if self.watch_slot.take().is_some()
-            && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED)
-        {
+        let is_watch_step = self.watch_slot.take().is_some();
+        if is_watch_step && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED) {
             return Some(outcome);
         }
         let part = self.slot_calls.remove(&step.slot).expect("it was sent");

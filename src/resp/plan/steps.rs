@@ -80,11 +80,8 @@ impl Steps<'_> {
     /// Adds a reply's size to `collected`. Fails if the total is large and the memory budget is exhausted.
     pub(crate) fn charge_reply(&self, reply: SharedBytes, collected: &mut usize) -> CallResult {
         *collected += reply.len();
-        if self.free_budget == 0 && *collected > OVER_BUDGET_BYTES_MAX {
-            Err(Refusal::OverBudget.into())
-        } else {
-            Ok(reply)
-        }
+        let is_over_budget = self.free_budget == 0 && *collected > OVER_BUDGET_BYTES_MAX;
+        if is_over_budget { Err(Refusal::OverBudget.into()) } else { Ok(reply) }
     }
 
     /// Lets no later command of the connection begin. Returns false if one has begun already.

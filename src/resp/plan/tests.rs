@@ -80,9 +80,8 @@ fn each_kind_of_work_has_its_route() {
 
 #[test]
 fn oversized_work_is_exclusive_on_every_route() {
-    for (&(_, line, traits), column) in
-        COMMAND_CASES.iter().flat_map(|row| CONTEXT_CASES.map(|it| (row, it)))
-    {
+    let cases = COMMAND_CASES.iter().flat_map(|row| CONTEXT_CASES.map(|it| (row, it)));
+    for (&(_, line, traits), column) in cases {
         let work = parse_work(line, traits);
         let plan = plan_in_context(column, CommandSummary { size: 2 << 20, ..work.summary() });
         assert!(plan.is_exclusive || work.summary().has(Traits::WALKS), "{line}: {plan:?}");

@@ -143,9 +143,8 @@ impl Transaction {
     /// If all calls only read the whole keyspace, turns them into commands without keys, which run one by one. The
     /// `DBSIZE` of a monitoring tool then locks no slot, and needs no disk.
     fn detach_keyspace_reads(&mut self) {
-        if !self.keyspace_reads.is_empty()
-            && self.keyspace_reads.len() == self.key_commands.key_counts.len()
-        {
+        let keyspace_reads = self.keyspace_reads.len();
+        if keyspace_reads > 0 && keyspace_reads == self.key_commands.key_counts.len() {
             (self.key_commands, self.command_ids) = Default::default();
             self.keyless_commands.extend(self.keyspace_reads.drain(..));
             self.keyless_commands.make_contiguous().sort_by_key(|(position, _)| *position);

@@ -55,14 +55,12 @@ impl OwnedCommand {
     pub(crate) fn summary(&self) -> CommandSummary<'_> {
         // A transaction that watches keys in several slots cannot be split, because one part must decide if all run.
         let watched = &self.slots[self.slots.len() - self.watched_keys.len()..];
+        let bytes = self.calls.len() + self.sources.bytes_with_repeats();
         let traits = self.traits
             | Traits::WOKEN.only_if(self.waiting_since.is_some())
             | Traits::WATCHES.only_if(!watched.is_empty())
             | Traits::INDIVISIBLE.only_if(!is_one_slot(watched))
-            | Traits::from_size(
-                self.slots.len(),
-                self.calls.len() + self.sources.bytes_with_repeats(),
-            );
+            | Traits::from_size(self.slots.len(), bytes);
         CommandSummary { slots: &self.slots, traits, size: self.size() }
     }
 

@@ -273,9 +273,8 @@ mod tests {
         let partial =
             Failure::partly_executed(PartialEffect::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED_WRITE, BAD_REPLY, partial, Failure::SlotElsewhere];
-        for failure in
-            rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
-        {
+        let failures = rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused));
+        for failure in failures.chain(others) {
             let parsed_code = Failure::from_error(failure.to_string()).code();
             assert_eq!(parsed_code, failure.code(), "{failure}");
         }

@@ -53,9 +53,8 @@ impl PubSub {
     pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &SubscribeAck) {
         self.subscription_filter.waiting_commands -= 1;
         self.subscription_filter.acked_by_brokers.clone_from(&confirmation.awaited_filter);
-        if let Some(state) =
-            cx.connections.get_mut(confirmation.reply.connection).filter(|it| !it.is_closed)
-        {
+        let state = cx.connections.get_mut(confirmation.reply.connection);
+        if let Some(state) = state.filter(|it| !it.is_closed) {
             state.replies.out.extend_from_slice(&confirmation.replies);
         }
         cx.complete_deferred(&confirmation.reply, |_, _| {});
@@ -85,11 +84,8 @@ impl PubSub {
     }
 
     fn announce_filter(&mut self, cx: &mut Context, waiter: ResponseWaiter) {
-        let batch = Request::SetFilter(
-            CoreId(cx.settings.core),
-            &self.subscription_filter.sent_to_brokers.0,
-        )
-        .into();
+        let filter = &self.subscription_filter.sent_to_brokers.0;
+        let batch = Request::SetFilter(CoreId(cx.settings.core), filter).into();
         self.submit_to_broker(cx, Recipients::Node, batch, waiter);
     }
 }

@@ -54,10 +54,9 @@ impl PubSub {
                 }
             }
             Request::Begin(id, kind, channel, length) => {
-                let length = length as usize;
-                answer.match_count = self
-                    .begin_message(cx, id, kind, channel, length, &mut left.match_budget)
-                    .into();
+                let (length, budget) = (length as usize, &mut left.match_budget);
+                let is_wanted = self.begin_message(cx, id, kind, channel, length, budget);
+                answer.match_count = is_wanted.into();
             }
             Request::Chunk(id, offset, bytes) => {
                 answer.match_count = self.add_chunk(cx, id, offset as usize, bytes, left);
@@ -114,11 +113,8 @@ impl PubSub {
                 });
                 let taken = taken.and_then(|message| {
                     state.push_message(parts, message);
-                    if (1..state.unread_bytes()).contains(&limit) {
-                        Err(DropReason::OutputLimit)
-                    } else {
-                        Ok(())
-                    }
+                    let is_over_limit = (1..state.unread_bytes()).contains(&limit);
+                    if is_over_limit { Err(DropReason::OutputLimit) } else { Ok(()) }
                 });
                 // Redis also counts the subscribers that the message takes over their output limit.
                 count += u32::from(matches!(taken, Ok(()) | Err(DropReason::OutputLimit)));
@@ -134,9 +130,8 @@ impl PubSub {
             send(connections, &[word, channel]);
         }
         let mut undecided = Vec::new();
-        for (pattern, connections) in
-            subscribers[Kind::Pattern as usize].iter().take_while(|_| kind == Kind::Channel)
-        {
+        let patterns = &subscribers[Kind::Pattern as usize];
+        for (pattern, connections) in patterns.iter().take_while(|_| kind == Kind::Channel) {
             match_budget.top_up(GLOB_STEPS_MIN);
             match match_budget.matches(pattern, channel) {
                 Some(true) => send(connections, &[b"pmessage", pattern, channel]),

@@ -30,9 +30,8 @@ impl PubSub {
             budget.top_up(GLOB_STEPS_MIN);
             budget.matches(pattern, channel) != Some(false)
         };
-        if !(self.subscribers[kind as usize].contains_key(channel)
-            || kind == Kind::Channel && patterns.any(may_match))
-        {
+        let has_subscribers = self.subscribers[kind as usize].contains_key(channel);
+        if !(has_subscribers || kind == Kind::Channel && patterns.any(may_match)) {
             return false;
         }
         let held: usize =

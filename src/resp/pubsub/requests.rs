@@ -58,12 +58,8 @@ impl PubSub {
 
     pub(crate) fn publish_deferred(&mut self, cx: &mut Context, message: DeferredPublish) {
         let DeferredPublish { reply, audience, batch } = message;
-        self.submit_to_broker(
-            cx,
-            audience,
-            batch,
-            ResponseWaiter::Command(reply, ReplyFormat::Count),
-        );
+        let waiter = ResponseWaiter::Command(reply, ReplyFormat::Count);
+        self.submit_to_broker(cx, audience, batch, waiter);
     }
 
     /// Sends a batch to every gateway of the cluster, without waiting for responses.
@@ -80,12 +76,8 @@ impl PubSub {
         batch: Batch,
     ) {
         let inquiry = broadcasts.unsent.pop_back().expect("the caller has asked");
-        self.submit_to_broker(
-            cx,
-            Recipients::Cluster,
-            batch,
-            ResponseWaiter::Broadcast(Box::new(inquiry)),
-        );
+        let waiter = ResponseWaiter::Broadcast(Box::new(inquiry));
+        self.submit_to_broker(cx, Recipients::Cluster, batch, waiter);
     }
 
     /// Queries all gateways of the cluster, or only this node's for a cluster client, which sums up the nodes itself.

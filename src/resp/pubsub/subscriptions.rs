@@ -26,9 +26,8 @@ impl PubSub {
         name: &[u8],
         subscribed_at: Time,
     ) {
-        let own = state
-            .subscriber
-            .get_or_insert_with(|| Box::new(Subscriber { subscribed_at, ..Subscriber::default() }));
+        let new_subscriber = || Box::new(Subscriber { subscribed_at, ..Subscriber::default() });
+        let own = state.subscriber.get_or_insert_with(new_subscriber);
         if own.names[kind as usize].insert(name.to_vec()) {
             own.bytes += 2 * name.len() + SUBSCRIPTION_OVERHEAD;
         }

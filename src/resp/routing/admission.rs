@@ -89,10 +89,8 @@ impl Router {
         work: CommandSummary<'_>,
     ) -> Verdict {
         // Log the remedy instead of replying with it, because libraries hide the reply and expect Redis' exact text.
-        if state.mode().proxies()
-            && !cx.view.are_in_one_group(work.slots)
-            && !self.has_warned_crossslot.replace(true)
-        {
+        let needs_warning = state.mode().proxies() && !cx.view.are_in_one_group(work.slots);
+        if needs_warning && !self.has_warned_crossslot.replace(true) {
             tracing::warn!(
                 "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
                  or run `sunstar ctl gather` (docs/transactions.md)"

@@ -111,16 +111,13 @@ impl AtomicJob {
         let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
         let primary_slot = work.primary_slot;
         if sharing != CommitSharing::Never {
-            let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            let has_watch_or_once = primary_slot.is_some() || !work.watched_keys.is_empty();
-            let is_pipelined = self.plan.is_pipelined();
             let merge = BatchingInfo {
-                slots,
-                sources,
+                slots: work.slots.clone(),
+                sources: work.sources.clone(),
                 method,
-                has_watch_or_once,
+                has_watch_or_once: primary_slot.is_some() || !work.watched_keys.is_empty(),
                 primary_slot,
-                is_pipelined,
+                is_pipelined: self.plan.is_pipelined(),
             };
             steps.queue_batchable_txn(call, merge);
             self.phase = AtomicPhase::SharedCommit;
@@ -251,8 +248,7 @@ impl MultiStepJob for AtomicJob {
         if self.was_misrouted && self.work.has_flag(Traits::ANY_KEYS) {
             state.batch.mark_multi_group();
         }
-        self.reply
-            .take()
-            .or_else(|| Some(state.outcome_to_reply(self.reply_shape, self.outcome.take()?)))
+        let reply = self.reply.take();
+        reply.or_else(|| Some(state.outcome_to_reply(self.reply_shape, self.outcome.take()?)))
     }
 }

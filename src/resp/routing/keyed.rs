@@ -88,15 +88,10 @@ impl Router {
         };
         let traits = Traits::from_command(subcommand, args) | Traits::DIRECT | Traits::UNLOGGED;
         let scope = Scope::of(state.modes.database);
-        match self.admit(
-            cx,
-            state,
-            command,
-            CommandSummary { slots: &[slot], traits, size: args.size() },
-        ) {
-            Ok(plan) => {
-                send_key_command(cx, state, command, args, plan, scope, RoutingKey { key, slot })
-            }
+        let summary = CommandSummary { slots: &[slot], traits, size: args.size() };
+        let routing_key = RoutingKey { key, slot };
+        match self.admit(cx, state, command, summary) {
+            Ok(plan) => send_key_command(cx, state, command, args, plan, scope, routing_key),
             Err(status) => status,
         }
     }

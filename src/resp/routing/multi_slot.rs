@@ -73,20 +73,18 @@ impl MultiStepJob for MultiSlotJob {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        Some(match self.outcome.take() {
-            Some(outcome) => state.outcome_to_reply(self.reply_shape, outcome),
-            None => {
-                match self.command.take().expect("it was sent whole, or split").into_replies() {
-                    joined if self.reply_shape == ReplyShape::PartialExec => {
-                        state.store_exec_replies(joined.map(Some))
-                    }
-                    Ok(replies) if self.reply_shape == ReplyShape::Transaction => {
-                        ExecReply::Reply(encode_array(&replies))
-                    }
-                    Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),
-                    Err(failure) => ExecReply::Error(failure),
-                }
+        if let Some(outcome) = self.outcome.take() {
+            return Some(state.outcome_to_reply(self.reply_shape, outcome));
+        }
+        Some(match self.command.take().expect("it was sent whole, or split").into_replies() {
+            joined if self.reply_shape == ReplyShape::PartialExec => {
+                state.store_exec_replies(joined.map(Some))
             }
+            Ok(replies) if self.reply_shape == ReplyShape::Transaction => {
+                ExecReply::Reply(encode_array(&replies))
+            }
+            Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),
+            Err(failure) => ExecReply::Error(failure),
         })
     }
 }

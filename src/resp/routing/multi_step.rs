@@ -44,13 +44,11 @@ impl Router {
         let pending = state.begin_call(command, access.into(), ReplyShape::Ok, cx.now);
         let number = self.next_job_id;
         self.next_job_id += 1;
-        let (database, in_flight_at_start) = (state.modes.database, state.batch.used_slots.len());
-        let (redis_mode, is_answered) = (state.mode(), false);
         let mut in_flight = RunningJob {
-            redis_mode,
-            database,
-            is_answered,
-            in_flight_at_start,
+            redis_mode: state.mode(),
+            database: state.modes.database,
+            is_answered: false,
+            in_flight_at_start: state.batch.used_slots.len(),
             ..RunningJob::new(job, pending)
         };
         self.submit_steps(cx, &mut in_flight, number, requests, pending);
@@ -88,9 +86,8 @@ impl Router {
         pending: Pending,
     ) {
         let in_flight = self.running_jobs.remove(&number);
-        let mut in_flight = in_flight
-            .or_else(|| self.script_to_job(number, step, pending))
-            .expect("a step is awaited");
+        let in_flight = in_flight.or_else(|| self.script_to_job(number, step, pending));
+        let mut in_flight = in_flight.expect("a step is awaited");
         in_flight.pending_steps -= 1;
         let mut steps = cx.new_steps(in_flight.redis_mode, in_flight.database);
         let state = cx.connections.get(pending.connection);

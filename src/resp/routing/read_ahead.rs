@@ -46,15 +46,8 @@ pub(crate) struct ReadAhead<J> {
 impl<J> ReadAhead<J> {
     pub(crate) fn new(job: J, window: ReadAheadWindow) -> Self {
         let (prefetched, requested_slot, consumed_outcomes, is_done) = Default::default();
-        Self {
-            job,
-            window,
-            prefetched,
-            requested_slot,
-            last_slot: Some(requested_slot),
-            consumed_outcomes,
-            is_done,
-        }
+        let last_slot = Some(requested_slot);
+        Self { job, window, prefetched, requested_slot, last_slot, consumed_outcomes, is_done }
     }
 
     /// Repeats the command's `request` for the following slot ranges, until the window is full.
@@ -82,9 +75,8 @@ impl<J> ReadAhead<J> {
 
 impl<J: MultiStepJob> MultiStepJob for ReadAhead<J> {
     fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        if let Some(kept) =
-            self.prefetched.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH_TAG)
-        {
+        let prefetched = self.prefetched.get_mut(&step.slot);
+        if let Some(kept) = prefetched.filter(|_| step.tag != NO_PREFETCH_TAG) {
             *kept = Some(outcome);
             return Ok(());
         }

@@ -39,11 +39,9 @@ impl Router {
             let age = cx.now.since(entry.first_seen);
             let delay = if leads { 0 } else { FOLLOWER_RESOLVE_DELAY.0 };
             oldest = if leads && left.held.is_some() { oldest.max(age) } else { oldest };
-            if age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay
-                && entry
-                    .last_tried
-                    .is_none_or(|at| cx.now.since(at) >= RETRY_BACKOFF.after_failing(age))
-            {
+            let is_abandoned = age.0 >= u64::from(left.transaction.lease_ms) * 1_000 + delay;
+            let is_retry_due = |at| cx.now.since(at) >= RETRY_BACKOFF.after_failing(age);
+            if is_abandoned && entry.last_tried.is_none_or(is_retry_due) {
                 entry.last_tried = Some(cx.now);
                 let mut steps = cx.new_steps(RedisMode::Plain, 0);
                 let shared = self.coordination.clone();

@@ -101,10 +101,8 @@ impl Router {
         let call_offset = call.len();
         call.extend_from_slice(&cx.calls.buffer);
         args.iter_from(0).for_each(|argument| push_argument(call, argument));
-        let native =
-            sunstar_client::Command::CallSlot { slot, call, reads: mode == AccessMode::Read };
-        let ticket =
-            cx.submit(native, Some(slot)).expect("the call is not long enough to be staged");
+        let submitted = cx.submit_short_call(slot, call, mode == AccessMode::Read);
+        let ticket = submitted.expect("the call is not long enough to be staged");
         if let Some(source) = &source {
             cx.attach_script_source(ticket, source);
         }
@@ -163,19 +161,18 @@ impl Router {
         let ScriptEntry { sent_script, mut call, slots } =
             std::mem::take(self.single_group_scripts.find(number, step)?);
         self.single_group_scripts.free_entry(step.tag);
-        let SentScript {
-            source, call_offset, plan, redis_mode, database, in_flight_at_start, ..
-        } = sent_script?;
-        call.drain(..call_offset);
+        let sent = sent_script?;
+        let SentScript { source, plan, .. } = sent;
+        call.drain(..sent.call_offset);
         let traits = Traits::ANY_KEYS | Traits::READS.only_if(plan.access.mode == AccessMode::Read);
         let work = OwnedCommand::from_call(call.into(), slots, traits).with_script_source(source);
         let job = AtomicJob::from_sent_call(self.coordination.clone(), plan, ReplyShape::Raw, work);
         Some(RunningJob {
-            redis_mode,
-            database,
+            redis_mode: sent.redis_mode,
+            database: sent.database,
             pending_steps: 1,
             is_answered: false,
-            in_flight_at_start,
+            in_flight_at_start: sent.in_flight_at_start,
             ..RunningJob::new(job, pending)
         })
     }

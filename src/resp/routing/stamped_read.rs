@@ -59,11 +59,8 @@ impl StampedRead {
         let mut read = Self { split_command, reads_and_versions, ..Self::default() };
         // A read too long for a frame would be chunked and run through the Raft log, which returns no key version.
         let head = Kind::Stamp.head().len();
-        if read
-            .reads_and_versions
-            .values()
-            .any(|(call, _)| head + call.len() > steps.call_bytes_max)
-        {
+        let calls = &read.reads_and_versions;
+        if calls.values().any(|(call, _)| head + call.len() > steps.call_bytes_max) {
             return None;
         }
         read.begin_round(steps);
@@ -143,9 +140,8 @@ impl StampedRead {
         let (_, known) = self.reads_and_versions.get_mut(&slot).expect("it was sent");
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
-                self.validity_window = self
-                    .validity_window
-                    .intersect(ValidityWindow::decode(&mut rest).unwrap_or_default());
+                let window = ValidityWindow::decode(&mut rest).unwrap_or_default();
+                self.validity_window = self.validity_window.intersect(window);
                 self.keys_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {

@@ -125,15 +125,14 @@ pub(crate) struct RunningJob {
 impl RunningJob {
     /// Creates the state of a background job: no client waits for it, and it has no requests in flight yet.
     pub(super) fn new(job: impl MultiStepJob + 'static, client_command: Pending) -> Self {
-        let (job, redis_mode, is_answered) = (Box::new(job), RedisMode::Plain, true);
         Self {
-            job,
+            job: Box::new(job),
             client_command,
-            redis_mode,
+            redis_mode: RedisMode::Plain,
             database: 0,
             pending_steps: 0,
             last_failure: None,
-            is_answered,
+            is_answered: true,
             in_flight_at_start: 0,
         }
     }

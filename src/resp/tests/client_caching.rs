@@ -37,6 +37,8 @@ fn errors_of_tracking_are_those_of_redis() {
         )
     };
     let overlap = "Prefixes for a single client must not overlap.";
+    let overlaps_with =
+        |which: &str| format!("-ERR Prefix 'ab' overlaps with {which} prefix 'a'. {overlap}");
     let cases: &[(&str, &str)] = &[
         ("TRACKING maybe", "-ERR syntax error"),
         ("TRACKING ON foo", "-ERR syntax error"),
@@ -44,17 +46,11 @@ fn errors_of_tracking_are_those_of_redis() {
         ("TRACKING ON PREFIX a", "-ERR PREFIX option requires BCAST mode to be enabled"),
         ("TRACKING ON BCAST OPTIN", "-ERR OPTIN and OPTOUT are not compatible with BCAST"),
         ("TRACKING ON OPTOUT OPTIN", "-ERR You can't specify both OPTIN mode and OPTOUT mode"),
-        (
-            "TRACKING ON BCAST PREFIX ab PREFIX a",
-            &format!("-ERR Prefix 'ab' overlaps with another provided prefix 'a'. {overlap}"),
-        ),
+        ("TRACKING ON BCAST PREFIX ab PREFIX a", &overlaps_with("another provided")),
         ("GETREDIR", ":-1"),
         ("TRACKING ON BCAST PREFIX b PREFIX a NOLOOP", "+OK"),
         ("GETREDIR", ":0"),
-        (
-            "TRACKING ON BCAST PREFIX ab",
-            &format!("-ERR Prefix 'ab' overlaps with an existing prefix 'a'. {overlap}"),
-        ),
+        ("TRACKING ON BCAST PREFIX ab", &overlaps_with("an existing")),
         ("TRACKING ON", &switch("BCAST mode on/off")),
         ("TRACKING OFF", "+OK"),
         ("TRACKING ON OPTIN", "+OK"),

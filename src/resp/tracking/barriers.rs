@@ -95,16 +95,14 @@ impl InvalidationBarriers {
     }
 
     fn end(&mut self, cx: &mut Context, number: u64) {
-        let Some(Barrier { connection, groups_left, .. }) = self.pending.remove(&number) else {
-            return;
-        };
-        let Some(state) = cx.connections.get_mut(connection) else { return };
+        let Some(barrier) = self.pending.remove(&number) else { return };
+        let Some(state) = cx.connections.get_mut(barrier.connection) else { return };
         let Some(writes) = state.own_writes().filter(|it| it.barrier_id == Some(number)) else {
             return;
         };
-        writes.must_invalidate_all |= groups_left != Some(0);
+        writes.must_invalidate_all |= barrier.groups_left != Some(0);
         state.release_held_replies();
-        cx.resume_connection(connection);
+        cx.resume_connection(barrier.connection);
     }
 
     pub(crate) fn has_unsent_reads(&self) -> bool {

@@ -284,9 +284,7 @@ impl KeyTracker {
         }
         for client in self.broadcast_clients.clone() {
             let tracking = tracking_of(&client);
-            if tracking
-                .is_some_and(|tracking| tracking.would_track(key) && !tracking.is_own_write(by))
-            {
+            if tracking.is_some_and(|it| it.would_track(key) && !it.is_own_write(by)) {
                 self.queue_invalidation(client, key);
             }
         }

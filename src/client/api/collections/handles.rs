@@ -301,10 +301,8 @@ impl<'a> SortedSet<'a> {
         scores: impl RangeBounds<f64>,
         count: u32,
     ) -> Request<'a, Vec<Scored>> {
-        read_request("ZRANGEBYSCORE", self.0)
-            .args(score_bounds(&scores))
-            .args(["WITHSCORES", "LIMIT", "0"])
-            .number_arg(count)
+        let in_range = read_request("ZRANGEBYSCORE", self.0).args(score_bounds(&scores));
+        in_range.args(["WITHSCORES", "LIMIT", "0"]).number_arg(count)
     }
 
     /// The number of members with these scores (`ZCOUNT`).

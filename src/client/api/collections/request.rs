@@ -140,9 +140,8 @@ impl<T> Request<'_, T> {
 
     /// Appends the `BLOCK` option of a stream read, and makes the request wait up to `timeout`.
     pub(super) fn block_option(self, timeout: Duration) -> Self {
-        self.arg("BLOCK")
-            .number_arg(timeout.as_millis().clamp(1, 1_000_000_000_000))
-            .with_timeout(timeout)
+        let millis = timeout.as_millis().clamp(1, 1_000_000_000_000);
+        self.arg("BLOCK").number_arg(millis).with_timeout(timeout)
     }
 
     pub(super) fn read_only(self) -> Self {

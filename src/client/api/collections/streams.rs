@@ -108,11 +108,8 @@ impl<'a> ConsumerGroup<'a> {
     /// Lets any consumer claim pending entries at once, and returns how many (`XNACK … FAIL`).
     pub fn release(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
         let ids: Vec<_> = ids.into_iter().map(|id| id.to_string()).collect();
-        write_request("XNACK", self.key)
-            .arg(self.name)
-            .args(["FAIL", "IDS"])
-            .number_arg(ids.len())
-            .args(ids)
+        let request = write_request("XNACK", self.key).arg(self.name);
+        request.args(["FAIL", "IDS"]).number_arg(ids.len()).args(ids)
     }
 
     /// The first `count` pending entries in a range of IDs (`XPENDING`).

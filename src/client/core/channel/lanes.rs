@@ -53,11 +53,12 @@ impl Channel {
     /// downloaded.
     pub(crate) fn update_lane_leaders(
         &mut self,
-        leaders: (NodeId, &[NodeId]),
+        first: NodeId,
+        others: &[NodeId],
         is_fetching: bool,
         shared: &mut SharedState,
     ) {
-        self.lanes.update(leaders, shared);
+        self.lanes.update(first, others, shared);
         if self.is_stalled(shared) {
             self.abandon_former_leaders(shared);
         }

@@ -69,11 +69,10 @@ impl Channel {
     /// Returns whether the client is a gateway that can rely on its own node to report the next leader.
     fn relies_on_local_hint(&self, shared: &SharedState) -> bool {
         let is_at_target = |(link, _)| self.link == Some(link);
+        let is_only_target = |it| it == self.target_node && self.sent_requests().all(is_at_target);
         shared.session_owner.is_some()
             && (!self.has_lanes() || self.local_node_leads_lane(shared))
-            && self
-                .leader_hint
-                .is_none_or(|it| it == self.target_node && self.sent_requests().all(is_at_target))
+            && self.leader_hint.is_none_or(is_only_target)
     }
 
     /// Sends the due leader probes if the channel is stalled, and otherwise stops probing.

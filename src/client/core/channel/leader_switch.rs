@@ -59,10 +59,8 @@ impl Channel {
 
     #[inline]
     fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut SharedState) {
-        if leader != self.target_node
-            && self.next_target.is_none()
-            && shared.now >= self.next_switch_at
-        {
+        let is_due = self.next_target.is_none() && shared.now >= self.next_switch_at;
+        if leader != self.target_node && is_due {
             self.prepare_leader_switch(leader, shared);
             if self.next_target.is_some() {
                 self.next_switch_at = shared.now + LEADER_SWITCH_INTERVAL;

@@ -49,11 +49,7 @@ impl Lanes {
     }
 
     /// Replaces the lane leaders with those of a shard map. Unchanged leaders keep their connections.
-    pub(super) fn update(
-        &mut self,
-        (first, others): (NodeId, &[NodeId]),
-        shared: &mut SharedState,
-    ) {
+    pub(super) fn update(&mut self, first: NodeId, others: &[NodeId], shared: &mut SharedState) {
         let mut before = std::mem::take(&mut self.leaders);
         for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
             if let Err(at) = self.leaders.binary_search_by_key(&node, |it| it.node) {

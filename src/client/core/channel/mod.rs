@@ -26,6 +26,7 @@ use std::collections::VecDeque;
 use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
 use sunstar_wire::client::{FLAG_ORDERED, encode_open_owned_session, encode_open_session};
+use sunstar_wire::map::GroupView;
 
 use self::members::{Lanes, LeaderProbe};
 use super::batch::{Batch, BatchState, StagedBatch};
@@ -133,15 +134,11 @@ impl Channel {
     }
 
     /// Applies a new shard map: the group's members, its leader if known, and the leaders of its other lanes.
-    pub(super) fn apply_map(
-        &mut self,
-        members: &[NodeId],
-        (leader, others): (NodeId, &[NodeId]),
-        shared: &mut SharedState,
-    ) {
+    pub(super) fn apply_map(&mut self, view: &GroupView, shared: &mut SharedState) {
+        let GroupView { ref members, leader, .. } = *view;
         self.is_in_map = true;
         members.clone_into(&mut self.members);
-        self.lanes.update((leader, others), shared);
+        self.lanes.update(leader, &view.other_leaders, shared);
         if self.link.is_some() {
             // Keep the current connection, because its node will redirect the client if it is not the leader.
             return;
@@ -311,11 +308,10 @@ impl Channel {
             return;
         }
         let request_id = shared.next_request_id();
-        match shared.session_owner {
-            Some(owner) => {
-                encode_open_owned_session(request_id, self.group, owner, shared.output(link));
-            }
-            None => encode_open_session(request_id, self.group, shared.output(link)),
+        let (owner, output) = (shared.session_owner, shared.output(link));
+        match owner {
+            Some(owner) => encode_open_owned_session(request_id, self.group, owner, output),
+            None => encode_open_session(request_id, self.group, output),
         }
         self.session = Session::Opening { request_id, connection: link, sent_at: shared.now };
         shared.schedule_wakeup(shared.now + shared.options.request_timeout);
@@ -336,11 +332,8 @@ impl Channel {
             let min_pending = self.min_pending_sequence(session);
             let none_in_flight = self.frames_in_flight(true) == 0;
             let fits = |staged: &mut StagedBatch| {
-                if staged.must_wait && !none_in_flight {
-                    return false;
-                }
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
-                end - min_pending.0 <= SESSION_WINDOW_MAX
+                (!staged.must_wait || none_in_flight) && end - min_pending.0 <= SESSION_WINDOW_MAX
             };
             let Some(staged) = self.staged_writes.pop_front_if(fits) else { break };
             let link = self.next_lane_link(shared).unwrap_or(link);
@@ -371,7 +364,6 @@ impl Channel {
         let callers = std::mem::replace(&mut staged.callers, spare);
         let StagedBatch { deadline, atomic, .. } = staged;
         shared.recycle_staged_batch(staged);
-        let state = BatchState::Waiting;
         let blocks_staged_writes = session_sequence.is_some()
             && self.staged_writes.front().is_some_and(|next| next.must_wait);
         let mut batch = Batch {
@@ -380,7 +372,7 @@ impl Channel {
             frame,
             callers,
             deadline,
-            state,
+            state: BatchState::Waiting,
             atomic,
             may_have_executed: false,
             blocks_staged_writes,

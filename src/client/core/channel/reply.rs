@@ -33,10 +33,10 @@ impl Channel {
         match self.session {
             Session::Opening { request_id, .. } if request_id == reply.head.request => {
                 self.on_session_reply(link, reply, shared);
+                Ok(())
             }
-            _ => self.on_batch_reply(link, reply, shared)?,
+            _ => self.on_batch_reply(link, reply, shared),
         }
-        Ok(())
     }
 
     /// Ends the search for a leader, unless `status` is a redirect.
@@ -206,9 +206,8 @@ impl Channel {
         let (mut has_retries, mut offset) = (false, 0);
         let evidence = batch.command_identities();
         let (mut commands, mut classifier) = (Vec::new(), AnswerClassifier::new(&batch));
-        for (at, ((caller, evidence), (row, value))) in
-            batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
-        {
+        let answers = batch.callers.iter().zip(evidence).zip(reply.answers());
+        for (at, ((caller, evidence), (row, value))) in answers.enumerate() {
             let verdict = classifier.classify(row, value, caller);
             has_retries |= verdict.needs_resubmit();
             let place = Place { group: self.group, index: row.index, position: row.position };
@@ -245,11 +244,8 @@ impl Channel {
         for mut command in unrouted {
             // The commands of an atomic batch are retried together, so the last answer represents all of them.
             let (row, value) = rows.nth(command.len() - 1).expect("one for each command");
-            let AnswerVerdict::Resubmit(no_effect) =
-                classifier.classify(row, value, &command.caller)
-            else {
-                continue;
-            };
+            let verdict = classifier.classify(row, value, &command.caller);
+            let AnswerVerdict::Resubmit(no_effect) = verdict else { continue };
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
             if is_put_off && row.number == sources::MISSING {
                 sent_sources = Some(BTreeSet::new());
@@ -396,7 +392,7 @@ fn complete_command(
 ) {
     match *verdict {
         AnswerVerdict::Applied(effect) => {
-            shared.completions.push_applied(ticket, (effect, number), evidence, range);
+            shared.completions.push_applied(ticket, effect, number, evidence, range);
         }
         AnswerVerdict::Blocked => {
             shared.defer_blocked_outcome((ticket, number), evidence, value, range);

@@ -39,9 +39,8 @@ impl Channel {
         }
         let sealed = self.in_flight.iter_mut().map(|it| (&mut it.deadline, &mut it.callers));
         let staged = self.staged_writes.iter_mut().chain(&mut self.staged_reads);
-        for (deadline, callers) in
-            sealed.chain(staged.map(|it| (&mut it.deadline, &mut it.callers)))
-        {
+        let staged = staged.map(|it| (&mut it.deadline, &mut it.callers));
+        for (deadline, callers) in sealed.chain(staged) {
             *deadline = shared.now + shared.options.operation_timeout;
             for caller in callers {
                 caller.deadline = *deadline;

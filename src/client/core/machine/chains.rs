@@ -64,9 +64,7 @@ impl Core {
     #[inline]
     pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
         let channel = self.channel_of(slot).map(|position| &mut self.channels[position]);
-        if !channel
-            .is_some_and(|channel| channel.try_enqueue_chained(command, caller, &self.shared))
-        {
+        if !channel.is_some_and(|it| it.try_enqueue_chained(command, caller, &self.shared)) {
             self.parked_commands.push_back(Parked(UnroutedCommand::new(&[*command], caller)));
         }
     }

@@ -100,12 +100,9 @@ impl Core {
                 self.wait_for_lock(command, blocking_lock);
             } else if self.channel_of(slot) != Some(source) {
                 self.shared.unrouted_commands.push(command);
-            } else if let Some(target) = self.channel_of_group(target) {
-                let redirect = Redirect {
-                    source_channel: source,
-                    target_channel: target,
-                    map_owner: self.mapped_channel(slot),
-                };
+            } else if let Some(target_channel) = self.channel_of_group(target) {
+                let map_owner = self.mapped_channel(slot);
+                let redirect = Redirect { source_channel: source, target_channel, map_owner };
                 self.shared.map_stale |=
                     self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
                 self.shared.unrouted_commands.push(command);

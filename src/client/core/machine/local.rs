@@ -69,9 +69,8 @@ impl Core {
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         let mut sent = 0;
-        for FrameRef { channel, request_id, offset } in
-            link.frame_refs.iter_mut().flat_map(|it| it.drain(..))
-        {
+        let frame_refs = link.frame_refs.iter_mut().flat_map(|it| it.drain(..));
+        for FrameRef { channel, request_id, offset } in frame_refs {
             trusted_frames(&link.output[sent..offset]).for_each(|frame| receive(frame.bytes));
             sent = offset;
             if let Some(frame) = self.channels[channel].in_flight_frame(request_id) {

@@ -83,13 +83,11 @@ impl Core {
         let expired: Vec<_> =
             commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
         self.reject_all(&expired, Rejection::SlotMoving);
-        match commands.last() {
-            Some(last) => self.lock_waiters.granted_entries.push(GrantedLockWait {
-                server_entry_id: name,
-                slot,
-                ticket: last.caller.ticket,
-            }),
-            None => self.leave_queue(name, slot),
+        if let Some(ticket) = commands.last().map(|last| last.caller.ticket) {
+            let granted = GrantedLockWait { server_entry_id: name, slot, ticket };
+            self.lock_waiters.granted_entries.push(granted);
+        } else {
+            self.leave_queue(name, slot);
         }
         self.shared.unrouted_commands.extend(commands);
     }

@@ -43,8 +43,9 @@ impl Core {
             if let Some(position) = position.filter(|&it| self.channels[it].has_lanes()) {
                 // Servers of an earlier release leave `other_leaders` empty while they know only one leader.
                 let (first, others) = ([group.leader], &group.other_leaders[..]);
-                let leaders = (group.leader, if others.is_empty() { &first[..] } else { others });
-                self.channels[position].update_lane_leaders(leaders, is_fetching, &mut self.shared);
+                let others = if others.is_empty() { &first[..] } else { others };
+                let channel = &mut self.channels[position];
+                channel.update_lane_leaders(group.leader, others, is_fetching, &mut self.shared);
                 self.mark_dirty(position);
             }
         }
@@ -58,9 +59,8 @@ impl Core {
         // A node that is starting may not know its cluster yet.
         if !self.is_ready() && found != ClusterId(0) {
             let (found, expected) = (found.0, self.cluster.0);
-            self.handle_refusal(&format!(
-                "another cluster answers: {found:016x}, not {expected:016x}"
-            ));
+            let reason = format!("another cluster answers: {found:016x}, not {expected:016x}");
+            self.handle_refusal(&reason);
         }
         Err(BadFrame)
     }
@@ -76,8 +76,7 @@ impl Core {
         }
         for group in &view.groups {
             let position = self.ensure_channel(group.group);
-            let leaders = (group.leader, &group.other_leaders[..]);
-            self.channels[position].apply_map(&group.members, leaders, &mut self.shared);
+            self.channels[position].apply_map(group, &mut self.shared);
         }
         for run in &view.slots {
             let channel = self.channel_by_group[&run.group];

@@ -523,10 +523,8 @@ impl Core {
                 self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
             }
             (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
-                self.update_lane_leaders(
-                    connection,
-                    &parse_map_reply(frame).map_err(|_| BadFrame)?.1,
-                );
+                let (_, view) = parse_map_reply(frame).map_err(|_| BadFrame)?;
+                self.update_lane_leaders(connection, &view);
                 Ok(())
             }
             (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::Reply => {
@@ -550,9 +548,8 @@ impl Core {
             self.pending_closes.remove(&reply.head.request);
             return Ok(());
         }
-        if let Some(notifications) =
-            self.script_notifications.as_mut().filter(|_| !reply.notes.is_empty())
-        {
+        let notifications = self.script_notifications.as_mut();
+        if let Some(notifications) = notifications.filter(|_| !reply.notes.is_empty()) {
             notifications.extend_from_slice(reply.notes);
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {

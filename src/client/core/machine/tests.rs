@@ -44,7 +44,7 @@ struct NetFaults {
 /// An owned copy of a command's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum OwnedOutcome {
-    Applied { effect: Effect, number: i64, value: Vec<u8>, log_position: Place },
+    Applied { effect: Effect, number: i64, value: Vec<u8>, place: Place },
     Rejected(Rejection),
     Unknown(Doubt),
 }
@@ -166,12 +166,7 @@ impl World {
         while let Some(completion) = self.core.poll_completion() {
             let outcome = match completion.outcome {
                 Outcome::Applied(Applied { effect, number, value, place }) => {
-                    OwnedOutcome::Applied {
-                        effect,
-                        number,
-                        value: value.to_vec(),
-                        log_position: place,
-                    }
+                    OwnedOutcome::Applied { effect, number, value: value.to_vec(), place }
                 }
                 Outcome::Rejected(reason) => OwnedOutcome::Rejected(reason),
                 Outcome::Unknown(cause) => OwnedOutcome::Unknown(cause),
@@ -469,10 +464,9 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         let stored = world.cluster.store.get(key).map_or(&[][..], Vec::as_slice);
         let found = std::str::from_utf8(stored).expect("ascii").matches(&record).count();
         match &world.outcomes[&ticket] {
-            OwnedOutcome::Applied { log_position, .. } => {
+            OwnedOutcome::Applied { place, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
-                let is_unique = positions.insert(*log_position);
-                assert!(is_unique, "{record} shares its place {log_position}");
+                assert!(positions.insert(*place), "{record} shares its place {place}");
             }
             OwnedOutcome::Rejected(reason) => {
                 assert_eq!(found, 0, "{record} was rejected: {reason}");

@@ -73,7 +73,7 @@ impl Core {
             return Err(CommandError::CallTooLong(call.len()));
         }
         self.shared.advance_clock(now);
-        self.begin_transfer(ticket, (call, CommandKind::Call));
+        self.begin_transfer(ticket, call, CommandKind::Call);
         if self.closing {
             self.end_transfers();
         }
@@ -173,35 +173,33 @@ impl Core {
             // Only the routing key is empty or too long, so address the call by slot instead.
             self.send_internal_call(ticket, call.slot, call.reads, &call.buffer);
         } else {
-            self.begin_transfer(ticket, (call, shape));
+            self.begin_transfer(ticket, call, shape);
         }
         is_staged
     }
 
-    fn begin_transfer(&mut self, ticket: u64, call: (LongCall, CommandKind)) {
+    fn begin_transfer(&mut self, ticket: u64, call: LongCall, kind: CommandKind) {
         let caller = self.new_caller(ticket);
-        let (id, transfer) = self.new_transfer(caller, call);
+        let (id, transfer) = self.new_transfer(caller, call, kind);
         self.send_first_step(id, transfer);
     }
 
     fn new_transfer(
         &mut self,
         Caller { ticket, submit_order, .. }: Caller,
-        (call, kind): (LongCall, CommandKind),
+        call: LongCall,
+        kind: CommandKind,
     ) -> (u64, ChunkedTransfer) {
         self.transfers.last_ticket += 1;
-        let (is_logged, phase, later_writes) =
-            (!call.reads, TransferPhase::Running(None), Vec::new());
-        let deadline = self.shared.now + self.shared.options.operation_timeout;
         let transfer = ChunkedTransfer {
             ticket,
             submit_order,
             kind,
+            is_logged: !call.reads,
             call,
-            is_logged,
-            phase,
-            deadline,
-            later_writes,
+            phase: TransferPhase::Running(None),
+            deadline: self.shared.now + self.shared.options.operation_timeout,
+            later_writes: Vec::new(),
         };
         (self.transfers.last_ticket, transfer)
     }
@@ -246,9 +244,9 @@ impl Core {
             return self.on_queue_reply(&step);
         }
         let (id, mut transfer) = if let Some(command) = step.command.take() {
-            let call = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
+            let (call, kind) = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
             let (id, transfer) =
-                self.new_transfer(Caller { ticket: step.ticket, ..command.caller }, call);
+                self.new_transfer(Caller { ticket: step.ticket, ..command.caller }, call, kind);
             if transfer.kind == CommandKind::Get {
                 return self.send_first_step(id, transfer);
             }
@@ -351,12 +349,8 @@ impl Core {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
         let Some(handle) = Handle::read(&bytes) else {
-            return Some(TransferOutcome::Replied(CallReply {
-                bytes,
-                number,
-                evidence,
-                is_chunked: false,
-            }));
+            let reply = CallReply { bytes, number, evidence, is_chunked: false };
+            return Some(TransferOutcome::Replied(reply));
         };
         if transfer.call.reads && handle.length > self.transfers.fetch_budget_max as u64 {
             self.release_reply(transfer, handle);
@@ -373,17 +367,16 @@ impl Core {
     fn fetch_queued_replies(&mut self) {
         let now = self.shared.now;
         while let Some((id, length)) = self.transfers.next_reply_to_fetch(now) {
-            let ChunkedTransfers {
-                fetching_bytes, fetch_budget_max, fetch_budget, ref active, ..
-            } = self.transfers;
-            let (total, is_write) =
-                (fetching_bytes.saturating_add(length), !active[&id].call.reads);
+            let ChunkedTransfers { fetching_bytes, fetch_budget_max, fetch_budget, .. } =
+                self.transfers;
+            let queued = &self.transfers.active[&id];
+            let (total, is_write) = (fetching_bytes.saturating_add(length), !queued.call.reads);
             // Keep part of the memory budget free for an earlier command's large reply from a slower group.
             if fetching_bytes > 0 && total > fetch_budget.min(fetch_budget_max / 4) {
                 return;
             }
             let is_overdue =
-                now >= active[&id].deadline && (is_write || now >= self.transfers.queue_deadline);
+                now >= queued.deadline && (is_write || now >= self.transfers.queue_deadline);
             if total > fetch_budget && length <= fetch_budget_max && !is_overdue {
                 return self.shared.schedule_wakeup(now + READ_BACKOFF.first);
             }
@@ -395,7 +388,7 @@ impl Core {
             // A write has already executed, so fetch its reply even if that exceeds the memory budget for large replies.
             if total > fetch_budget && !is_write || bytes.try_reserve_exact(length).is_err() {
                 self.release_reply(&transfer, handle);
-                let end = lost_reply(&transfer, Rejection::MemoryFull, result);
+                let end = lost_reply(&transfer, Rejection::MemoryFull, result.1);
                 self.finish_transfer(transfer, end);
                 continue;
             }
@@ -444,19 +437,19 @@ impl Core {
         if transfer.is_logged {
             self.release_reply(transfer, handle);
         }
+        let (number, evidence) = result;
         if bytes.len() == length {
             // The caller still holds the reply in memory, so deduct it from the memory budget for large replies.
             if self.transfers.fetch_budget < usize::MAX {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
             self.transfers.queue_deadline = transfer.deadline;
-            let (number, evidence) = result;
             Some(TransferOutcome::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
         } else if transfer.call.reads && step.value == GONE {
             // The channel has switched away from the replica that stored the reply, so repeat the read.
             self.retry_read(transfer, Rejection::TimedOut)
         } else {
-            Some(lost_reply(transfer, step_rejection(step.outcome, &step.value), result))
+            Some(lost_reply(transfer, step_rejection(step.outcome, &step.value), evidence))
         }
     }
 
@@ -482,12 +475,11 @@ impl Core {
 
     fn finish_transfer(&mut self, transfer: ChunkedTransfer, end: TransferOutcome) {
         let ChunkedTransfer { ticket, kind, later_writes, .. } = transfer;
+        let completions = &mut self.shared.completions;
         match end {
-            TransferOutcome::Replied(replied) => {
-                kind.complete(ticket, replied, &mut self.shared.completions);
-            }
+            TransferOutcome::Replied(replied) => kind.complete(ticket, replied, completions),
             TransferOutcome::Failed(outcome, evidence) => {
-                kind.fail(ticket, outcome, evidence, &mut self.shared.completions);
+                kind.fail(ticket, outcome, evidence, completions);
             }
         }
         let newest = self.transfers.last_chunked_write.take();
@@ -520,8 +512,8 @@ impl Core {
         self.transfers.fetch_queue.clear();
         while let Some((_, transfer)) = self.transfers.active.pop_first() {
             let end = match transfer.phase {
-                TransferPhase::AwaitingMemory(_, result) => {
-                    lost_reply(&transfer, Rejection::Closed, result)
+                TransferPhase::AwaitingMemory(_, (_, evidence)) => {
+                    lost_reply(&transfer, Rejection::Closed, evidence)
                 }
                 _ => TransferOutcome::rejected(Rejection::Closed),
             };
@@ -540,11 +532,7 @@ fn step_rejection(outcome: Outcome<'_>, reply: &[u8]) -> Rejection {
 }
 
 /// Returns the result of a call that executed but whose reply could not be fetched.
-fn lost_reply(
-    transfer: &ChunkedTransfer,
-    cause: Rejection,
-    (_, evidence): ReplyMetadata,
-) -> TransferOutcome {
+fn lost_reply(transfer: &ChunkedTransfer, cause: Rejection, evidence: Evidence) -> TransferOutcome {
     if transfer.call.reads {
         return TransferOutcome::rejected(cause);
     }

@@ -106,12 +106,9 @@ pub fn connect<R: Runtime>(
         driver_waker: None,
     };
     let shared = Rc::new(SharedState { runtime, state: RefCell::new(state) });
-    let driver = Driver {
-        shared: Rc::clone(&shared),
-        connections: VecMap::new(),
-        timer: None,
-        buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
-    };
+    let buffer = vec![0; READ_BUFFER_BYTES].into_boxed_slice();
+    let driver =
+        Driver { shared: Rc::clone(&shared), connections: VecMap::new(), timer: None, buffer };
     (Client { shared }, driver)
 }
 
@@ -303,9 +300,7 @@ impl<R: Runtime> Driver<R> {
                     self.connections.insert(connection, Connection::Connecting(future));
                 }
                 Action::Send { .. } => {}
-                Action::Close { connection } => {
-                    self.connections.remove(&connection);
-                }
+                Action::Close { connection } => _ = self.connections.remove(&connection),
             }
         }
     }
@@ -357,11 +352,8 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Result<bool, ConnectionClosed> {
     let mut had_event = false;
     if let Connection::Connecting(future) = connection {
-        match future.as_mut().poll(context) {
-            Poll::Pending => return Ok(false),
-            Poll::Ready(Err(_)) => return Err(ConnectionClosed),
-            Poll::Ready(Ok(stream)) => *connection = Connection::Open(stream),
-        }
+        let Poll::Ready(connected) = future.as_mut().poll(context) else { return Ok(false) };
+        *connection = Connection::Open(connected.map_err(|_| ConnectionClosed)?);
         core.handle_connected(id, now);
         had_event = true;
     }

@@ -207,17 +207,15 @@ impl Sockets {
         if socket.established {
             return true;
         }
-        let connection = socket.connection;
         if flags.intersects(EventFlags::ERR | EventFlags::HUP) {
             self.fail_connection(token, core, now);
             return false;
         }
         if flags.contains(EventFlags::OUT) {
             socket.established = true;
-            core.handle_connected(connection, now);
-            return true;
+            core.handle_connected(socket.connection, now);
         }
-        false
+        socket.established
     }
 
     /// Passes received bytes to the core. With `is_ending`, reads on to EOF, which triggers no further epoll event.

@@ -74,11 +74,8 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
 fn requeued_commands_keep_the_client_order() {
     let mut queue = Queue::default();
     for place in [5, 2, 9, 3] {
-        queue.requeue(
-            new_write("a", place),
-            Slot::default(),
-            QueueReason::Refused(Rejection::DiskFull),
-        );
+        let reason = QueueReason::Refused(Rejection::DiskFull);
+        queue.requeue(new_write("a", place), Slot::default(), reason);
     }
     assert!(queue.iter().map(|it| it.pending.index).eq([2, 3, 5, 9]));
 }

@@ -79,9 +79,8 @@ impl CommitDriver {
         let preferred_groups =
             if let CommitClients::UnrelatedTxns(common) = clients { common } else { Vec::new() };
         let mut trial_run = None;
-        let shared = &coordination;
         let mut host = CoordinatorEnv {
-            shared,
+            shared: &coordination,
             preferred_groups: &preferred_groups,
             steps,
             trial_run: &mut trial_run,
@@ -301,10 +300,8 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
-        self.trial_run
-            .as_mut()
-            .map(|(it, _)| it.release_key_copies(has_committed))
-            .unwrap_or_default()
+        let Some((trial, _)) = self.trial_run.as_mut() else { return SlotPayloads::default() };
+        trial.release_key_copies(has_committed)
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
@@ -333,15 +330,14 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn note(&mut self, event: Event) {
+        let fencing_numbers = &self.shared.fencing_numbers;
         match event {
             Event::Committed => self.shared.update_totals(|it| it.committed += 1),
             Event::Aborted => self.shared.update_totals(|it| it.conflicts += 1),
             Event::Dated(millis, sent) => self.shared.sync_clock(millis, sent, self.steps.now),
             Event::Met(slot) => self.shared.record_conflict(slot),
-            Event::Fenced(slot, 0) => _ = self.shared.fencing_numbers.borrow_mut().remove(&slot),
-            Event::Fenced(slot, fence) => {
-                _ = self.shared.fencing_numbers.borrow_mut().insert(slot, fence);
-            }
+            Event::Fenced(slot, 0) => _ = fencing_numbers.borrow_mut().remove(&slot),
+            Event::Fenced(slot, fence) => _ = fencing_numbers.borrow_mut().insert(slot, fence),
             Event::Resolved => self.shared.update_totals(|it| it.resolved_abandoned += 1),
         }
     }

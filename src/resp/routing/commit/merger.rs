@@ -72,15 +72,13 @@ impl CommitMerger {
         let mut keys = Vec::with_capacity(work.slots.len());
         // Treat a script that runs at the gateway as using its whole slots, because scripts on one slot usually share
         // undeclared keys and would conflict. A script that runs in its group just waits for the locks.
-        if !call.with_bytes(|call| collect_declared_locks(call, &mut keys))
-            && work.method != Method::Delegated
-        {
+        let has_declared_locks = call.with_bytes(|call| collect_declared_locks(call, &mut keys));
+        if !has_declared_locks && work.method != Method::Delegated {
             keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
         }
         let keys = keys.into_iter().map(|key| Resource::Key(key.exclusive()));
-        let resources = keys
-            .chain(work.is_pipelined.then_some(Resource::Pipeline(pending.connection)))
-            .collect();
+        let pipeline = work.is_pipelined.then_some(Resource::Pipeline(pending.connection));
+        let resources = keys.chain(pipeline).collect();
         let may_pool = work.method == Method::Drafted
             && work.primary_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.slot_seems_down(slot));
@@ -201,9 +199,8 @@ impl CommitMerger {
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         self.pool.begin_batching();
         for mut member in std::mem::take(&mut self.unbatched_txns) {
-            if !self.suspended_clients.is_empty()
-                && self.suspended_clients.contains_key(&member.pending.connection)
-            {
+            let suspended = &self.suspended_clients;
+            if !suspended.is_empty() && suspended.contains_key(&member.pending.connection) {
                 self.unbatched_txns.push(member);
                 continue;
             }

@@ -86,9 +86,8 @@ impl CommitPool {
                 && batch.accepts_member(member);
             let pool = batch.pool_state.as_mut().expect("strangers have begun the batch");
             if fits {
-                for lost in
-                    pool.common_groups.extract_if(.., |it| groups.binary_search(it).is_err())
-                {
+                let is_unused = |group: &mut GroupId| groups.binary_search(group).is_err();
+                for lost in pool.common_groups.extract_if(.., is_unused) {
                     self.unstarted.remove(&lost);
                 }
                 pool.has_unrelated_txns = true;
@@ -105,9 +104,8 @@ impl CommitPool {
         }
         let ahead: usize = groups.iter().filter_map(|group| self.in_flight.get(group)).sum();
         // Limit the wait, because transactions on mostly idle groups keep starting, and could starve this one.
-        if !member.has_key_conflict
-            && ahead > BATCHES_PER_GROUP_MAX * groups.len()
-            && now.since(member.queued_at) <= self.mean_duration
+        let is_busy = ahead > BATCHES_PER_GROUP_MAX * groups.len();
+        if !member.has_key_conflict && is_busy && now.since(member.queued_at) <= self.mean_duration
         {
             return None;
         }

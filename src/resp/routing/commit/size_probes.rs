@@ -59,10 +59,9 @@ impl SizeProbes {
     pub(super) fn rewrite_response(&mut self, slot: Slot, answer: SharedBytes) -> CallResult {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
-                let probed: Vec<_> = needs
-                    .iter()
-                    .map(|it| (it.0, SlotRangeRequests::with_size_checks(it.1)))
-                    .collect();
+                let probed =
+                    needs.iter().map(|it| (it.0, SlotRangeRequests::with_size_checks(it.1)));
+                let probed: Vec<_> = probed.collect();
                 let needs = probed.iter().map(|(slot, it)| (*slot, &it.bytes[..])).collect();
                 let answer = Answer::Needs(fence, needs).to_bytes();
                 self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.roles)));
@@ -104,10 +103,8 @@ impl SlotRangeRequests {
         match command.id {
             Id::FLUSHALL | Id::FLUSHDB => {
                 let count = |it| Scope::of(it).around(&call_of(["KEYSPACE", "DBSIZE"]));
-                self.add_size_checks(
-                    &(0..DATABASES).map(count).collect::<Vec<_>>(),
-                    FLUSHED_KEYS_MAX,
-                );
+                let probes: Vec<_> = (0..DATABASES).map(count).collect();
+                self.add_size_checks(&probes, FLUSHED_KEYS_MAX);
             }
             Id::PFMERGE if args.len() > PFMERGE_KEYS_MAX => {
                 return self.push(request, RequestRole::TooLarge);

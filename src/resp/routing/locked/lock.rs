@@ -8,7 +8,7 @@
 //! not granted in time. Pipelines that make no progress first wait in the groups' queues, without holding any keys.
 
 use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
-use sunstar_client::{self as client, Outcome};
+use sunstar_client::Outcome;
 use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, LockOp};
@@ -30,7 +30,7 @@ const GRANT_GRACE_FACTOR: u64 = 4;
 /// The timeout for a group to grant a lock. After a longer wait, the lock might expire before the commands arrive.
 const GRANT_TIMEOUT: Micros = Micros::from_secs(1);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PipelineLock {
     nonce: u64,
     /// The lock's ticket in the groups' lock queues; `None` if it is requested without queueing.
@@ -47,9 +47,10 @@ pub(super) struct PipelineLock {
     groups: Vec<GroupLock>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LockPhase {
     Queued,
+    #[default]
     Acquiring,
     Running,
 }
@@ -75,21 +76,8 @@ struct GroupLock {
 
 impl PipelineLock {
     pub(super) fn new(nonce: u64, queue_ticket: Option<u64>) -> Self {
-        let (started_at, pending_replies, deadline, connections, keys, call_bytes, groups) =
-            Default::default();
         let phase = if queue_ticket.is_some() { LockPhase::Queued } else { LockPhase::Acquiring };
-        Self {
-            nonce,
-            queue_ticket,
-            phase,
-            started_at,
-            pending_replies,
-            deadline,
-            connections,
-            keys,
-            call_bytes,
-            groups,
-        }
+        Self { nonce, queue_ticket, phase, ..Self::default() }
     }
 
     /// Adds the next `count` commands of a pipeline if they fit the lock's limits, and returns whether they do.
@@ -102,9 +90,8 @@ impl PipelineLock {
     ) -> bool {
         let commands = queue.iter().take(count);
         let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
-        if !self.connections.is_empty()
-            && (keys > KeyLock::LIST_MAX || self.call_bytes >= LOCKED_BYTES_MAX)
-        {
+        let is_full = keys > KeyLock::LIST_MAX || self.call_bytes >= LOCKED_BYTES_MAX;
+        if is_full && !self.connections.is_empty() {
             return false;
         }
         let parts = commands.map(|command| {
@@ -141,23 +128,19 @@ impl PipelineLock {
             let (mut keys, mut wakeups) = (Vec::new(), Vec::new());
             KeyLock::write_list(&part.keys, &mut keys);
             KeyLock::write_list(&part.wakeup_keys, &mut wakeups);
-            let (call, shape) = match self.phase {
-                LockPhase::Queued => (
-                    LockOp::QueueForLock.encode(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
-                    SequencerCall::JoinLockQueue(self.nonce),
-                ),
-                _ => (
-                    LockOp::Lock.encode(&[&self.nonce.to_le_bytes(), &ticket, &keys, &wakeups]),
-                    SequencerCall::Lock(self.nonce, at),
-                ),
+            let (call, shape) = if self.phase == LockPhase::Queued {
+                let call =
+                    LockOp::QueueForLock.encode(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]);
+                (call, SequencerCall::JoinLockQueue(self.nonce))
+            } else {
+                let call =
+                    LockOp::Lock.encode(&[&self.nonce.to_le_bytes(), &ticket, &keys, &wakeups]);
+                (call, SequencerCall::Lock(self.nonce, at))
             };
             let slot = part.lock_record_slot;
-            let sent = cx
-                .submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
-            let pending = Pending {
-                shape: ReplyShape::ToSequencer(shape),
-                ..cx.background_pending(AccessMode::Write.on_slot(slot))
-            };
+            let sent = cx.submit_short_call(slot, &call, false);
+            let background = cx.background_pending(AccessMode::Write.on_slot(slot));
+            let pending = Pending { shape: ReplyShape::ToSequencer(shape), ..background };
             cx.put_in_flight(sent.expect("its keys are few"), pending);
         }
     }
@@ -204,11 +187,8 @@ impl PipelineLock {
     /// The limit keeps a slow group from stalling pipelines that do not need it.
     pub(super) fn delays_next_lock_until(&self) -> Option<Time> {
         let has_answer = self.groups.iter().any(|part| part.refused_keys.is_some());
-        (self.phase != LockPhase::Running).then_some(if has_answer {
-            self.deadline
-        } else {
-            self.started_at + GRANT_GRACE_BASE
-        })
+        let until = if has_answer { self.deadline } else { self.started_at + GRANT_GRACE_BASE };
+        (self.phase != LockPhase::Running).then_some(until)
     }
 
     /// Returns how long other pipelines wait for the commands under this lock, which was granted at `now`.
@@ -237,10 +217,9 @@ impl PipelineLock {
                     || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
                     || is_planted(PlantedBug::ClaimsIgnored)
             });
-            if !is_granted
-                || is_logged
-                    && matches!(command.reason, QueueReason::Locked { may_log_read: false })
-            {
+            let must_skip_log =
+                matches!(command.reason, QueueReason::Locked { may_log_read: false });
+            if !is_granted || is_logged && must_skip_log {
                 break;
             }
             part.delays_release |=
@@ -261,9 +240,8 @@ impl PipelineLock {
     /// Releases the lock in each group where the release cannot overtake a command. Returns whether all are released.
     pub(super) fn release(&mut self, cx: &mut Context) -> bool {
         for part in self.groups.iter_mut().filter(|_| self.phase == LockPhase::Running) {
-            if (!part.delays_release || part.in_flight == 0)
-                && !std::mem::replace(&mut part.is_released, true)
-            {
+            let may_release = !part.delays_release || part.in_flight == 0;
+            if may_release && !std::mem::replace(&mut part.is_released, true) {
                 cx.fire_and_forget(part.lock_record_slot, &Kind::Release.of_claim(self.nonce));
             }
         }

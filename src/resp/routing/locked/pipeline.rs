@@ -122,14 +122,8 @@ impl Pipeline {
             let committed_before_send = (group, known(group));
             let read = OptimisticRead { committed_before_send, hits_and_misses: 0, reply: None };
             self.pending_reads.push_back(read);
-            send(
-                cx,
-                SequencerCall::OptimisticRead(at),
-                command,
-                &head,
-                queue.encoded_command(command),
-                true,
-            );
+            let call = queue.encoded_command(command);
+            send(cx, SequencerCall::OptimisticRead(at), command, &head, call, true);
         }
     }
 
@@ -199,11 +193,8 @@ impl Pipeline {
         let Some(entry) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
         entry.reply = Some(reply);
         let mut all_lookups = 0;
-        while let Some(OptimisticRead {
-            committed_before_send,
-            hits_and_misses,
-            reply: Some(reply),
-        }) = self.pending_reads.pop_front_if(|it| it.reply.is_some())
+        while let Some(read) = self.pending_reads.pop_front_if(|it| it.reply.is_some())
+            && let Some(reply) = read.reply
         {
             if reply.as_ref().is_err_and(Failure::is_unknown_call) {
                 self.has_outdated_group = true;
@@ -213,16 +204,16 @@ impl Pipeline {
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
-                    is_old =
-                        changed <= committed_before_send.1.0 || is_planted(PlantedBug::AgesIgnored);
+                    is_old = changed <= read.committed_before_send.1.0
+                        || is_planted(PlantedBug::AgesIgnored);
                     bytes.slice_ref(reply)
                 }
                 _ => bytes,
             });
             let command = queue.pop().expect("an aged read stays until it counts");
             replies.push((command.pending, reply));
-            (self.reads_accepted, all_lookups) =
-                (self.reads_accepted + 1, all_lookups + hits_and_misses);
+            self.reads_accepted += 1;
+            all_lookups += read.hits_and_misses;
             if !is_old {
                 self.pending_reads.clear();
             }
@@ -263,11 +254,11 @@ fn send(
     let ticket = if let Some((_, rest)) = sources::split(call) {
         // Script sources stay at the front of the call, where the client core omits those that the group has.
         let whole = [&call[..call.len() - rest.len()], head, rest].concat();
-        cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot))
+        cx.submit_short_call(slot, &whole, reads)
     } else {
         let write = |frame: &mut Vec<u8>| frame.extend_from_slice(call);
         let begun = client::Command::CallSlot { slot, call: head, reads };
-        cx.submit_with_tail(begun, Some(&Tail::new(call.len(), &write)), Some(slot))
+        cx.submit(begun, Some(&Tail::new(call.len(), &write)), slot)
     };
     let mode =
         if command.is_read() && !reads { AccessMode::LoggedRead } else { pending.access.mode };

@@ -111,10 +111,8 @@ impl Router {
             let inner = std::mem::replace(&mut work.calls, prefix.into());
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
-            work = OwnedCommand {
-                primary_slot: Some(work.slots[0]),
-                ..OwnedCommand::from_call(work.calls, work.slots, Traits::ONCE)
-            };
+            work = OwnedCommand::from_call(work.calls, work.slots, Traits::ONCE);
+            work.primary_slot = Some(work.slots[0]);
         } else if !command.is_move() && !command.command.is_read() {
             // Track the popped element so that it can be pushed back. A move needs no tracking: its element is safe in
             // the destination.
@@ -141,11 +139,8 @@ impl Router {
     ) -> Verdict {
         let wait = current_wait(state);
         wait.phase = phase;
-        let waiting_since = wait
-            .id_and_start_time
-            .as_ref()
-            .filter(|_| cx.rules.has_watchers())
-            .map(|&(_, since)| since);
+        let started_at = wait.id_and_start_time.as_ref().map(|&(_, since)| since);
+        let waiting_since = started_at.filter(|_| cx.rules.has_watchers());
         let work = OwnedCommand { traits: work.traits | Traits::TRY, waiting_since, ..work };
         keep_waiting(self.admit_and_begin(cx, state, state.command().container(), work))
     }

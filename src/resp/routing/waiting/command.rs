@@ -86,9 +86,8 @@ impl<'a> BlockingCommand<'a> {
             return self.encode_call([keys, &[TIMEOUT_MIN]].concat());
         }
         let options: Vec<_> = self.args.iter_from(3 + self.keys.len()).collect();
-        self.encode_call(
-            [&[TIMEOUT_MIN, keys.len().to_string().as_bytes()], keys, &options].concat(),
-        )
+        let key_count = keys.len().to_string();
+        self.encode_call([&[TIMEOUT_MIN, key_count.as_bytes()], keys, &options].concat())
     }
 
     /// Encodes the blocking command with which a group waits for the keys at these positions. Without any positions, it
@@ -138,9 +137,8 @@ impl<'a> BlockingCommand<'a> {
             line.map_or(&b"0-0"[..], <[u8]>::trim_ascii_end).to_vec()
         };
         let mut replies = elements_of(reply)?;
-        let own = replies
-            .pop_if(|_| self.has_stream_ids())
-            .filter(|it| *it != TIMEOUT_REPLY && it[0] != b'-');
+        let own = replies.pop_if(|_| self.has_stream_ids());
+        let own = own.filter(|it| *it != TIMEOUT_REPLY && it[0] != b'-');
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 

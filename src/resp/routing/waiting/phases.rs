@@ -52,9 +52,8 @@ impl Router {
                 };
                 // `ONCE` and tracking clients must run the command itself, because this read is neither recorded nor
                 // tracked.
-                if let Some(found) =
-                    found.filter(|_| command.once_args.is_none() && state.tracking.is_none())
-                {
+                let may_reply = command.once_args.is_none() && state.tracking.is_none();
+                if let Some(found) = found.filter(|_| may_reply) {
                     return state.reply(|writer| write_encoded(found, writer));
                 }
                 for watcher in &mut wait.watchers {
@@ -101,10 +100,9 @@ impl Router {
             return self.check_keys(cx, state, command);
         }
         // Only running the command shows whether it is malformed, or whether `ONCE` has answered it before.
-        if !command.has_only_keys_and_timeout() && wait.phase == WaitPhase::New
-            || command.reads_streams()
-            || command.once_args.is_some()
-        {
+        let has_unchecked_args =
+            !command.has_only_keys_and_timeout() && wait.phase == WaitPhase::New;
+        if has_unchecked_args || command.reads_streams() || command.once_args.is_some() {
             return self.try_all_keys(cx, state, command);
         }
         // Try the key of the previous pop at once, so that busy workers share commits. Reading first would wait for its

@@ -52,9 +52,8 @@ impl Router {
         let wait_record = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
         let wait_record =
             wait_record.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
-        let seat =
-            JoinTxnRequest { wait_record, keys_before_ready: command.keys[..earlier].to_vec() }
-                .encode();
+        let keys_before_ready = command.keys[..earlier].to_vec();
+        let seat = JoinTxnRequest { wait_record, keys_before_ready }.encode();
         let call =
             if command.is_move() { command.full_call(&[]) } else { command.pop_from(&[key]) };
         keep_waiting(wait_in_key_queue(cx, state, command.command, Slot::of_key(key), seat, call))

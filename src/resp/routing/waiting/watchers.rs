@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
-use sunstar_client as client;
 use sunstar_txn::guests::{FIRST_WAITER_PREFIX, JOIN_INVITE_PREFIX, JOINABLE_ID_SUFFIX};
 use sunstar_txn::locks::{KEY_READY_PREFIX, LockOp, WAITING_PREFIX};
 
@@ -37,19 +36,15 @@ pub(super) fn create_watchers(
     let has_failures = has_failures(cx);
     let is_down = |key: &[u8]| has_failures && cx.view.slot_seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
-        _ if !cx.rules.has_watchers()
-            || command.once_args.is_some_and(|[key, ..]| is_down(key)) =>
-        {
-            0
-        }
+        _ if !cx.rules.has_watchers() => 0,
+        _ if command.once_args.is_some_and(|[key, ..]| is_down(key)) => 0,
         Some(position) if command.is_pop() => position,
         Some(_) => 0,
         None => command.source_keys().len(),
     };
     let unwatched = command.source_keys().len() - usable;
-    if std::mem::replace(&mut wait.unwatched_keys, unwatched) == unwatched
-        && !wait.watchers.is_empty()
-    {
+    let is_unchanged = std::mem::replace(&mut wait.unwatched_keys, unwatched) == unwatched;
+    if is_unchanged && !wait.watchers.is_empty() {
         return;
     }
     cancel_all(cx, wait);
@@ -70,18 +65,16 @@ pub(super) fn take_wakeup(
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
                 let after = |head| reported_key_position(&answer, head, &watcher);
-                let own = after(KEY_READY_PREFIX)
-                    .map(|it| (it, false))
-                    .or(after(FIRST_WAITER_PREFIX).map(|it| (it, true)));
+                let first_waiter = after(FIRST_WAITER_PREFIX).map(|it| (it, true));
+                let own = after(KEY_READY_PREFIX).map(|it| (it, false)).or(first_waiter);
                 ready = ready.into_iter().chain(own).min();
                 joinable = joinable.into_iter().chain(after(JOIN_INVITE_PREFIX)).min();
             }
             // The awaited keys' slots are migrating to different groups, so wait on each slot separately.
             Some(Err(Failure::SlotElsewhere)) => {
                 cancel_watcher(cx, &watcher);
-                add_grouped_watchers(wait, command, watcher.key_positions, |slot| {
-                    slot.number().into()
-                });
+                let by_slot = |slot: Slot| u32::from(slot.number());
+                add_grouped_watchers(wait, command, watcher.key_positions, by_slot);
                 continue;
             }
             Some(Err(error))
@@ -116,13 +109,10 @@ pub(super) fn renew_watchers(
         |it: &&mut KeyWatcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_final_call;
     for watcher in wait.watchers.iter_mut().filter(is_due) {
         watcher.is_final_call = left_ms == 0;
-        let (slot, mut call) = (
-            watcher.slot,
-            LockOp::Watch.encode(&[watcher.id.as_bytes(), &since, &left_ms.to_le_bytes()]),
-        );
+        let (slot, id) = (watcher.slot, watcher.id.as_bytes());
+        let mut call = LockOp::Watch.encode(&[id, &since, &left_ms.to_le_bytes()]);
         call.extend_from_slice(&watcher.command);
-        let ticket =
-            cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
+        let ticket = cx.submit_short_call(slot, &call, false);
         let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
         let detached = cx.background_pending(AccessMode::Write.on_slot(slot));
         cx.put_in_flight(ticket, Pending { connection, shape: ReplyShape::Watcher, ..detached });
@@ -161,9 +151,8 @@ pub(crate) fn handle_watcher_outcome(
         } else {
             watcher.outcome = Some(outcome);
             cx.outbox.runnable.push_back(connection);
-            if let Some(queued) =
-                state.blocking.single_group.as_mut().filter(|it| it.queue_join_request.is_some())
-            {
+            let blocked = state.blocking.single_group.as_mut();
+            if let Some(queued) = blocked.filter(|it| it.queue_join_request.is_some()) {
                 queued.cancel_reason.get_or_insert(CancelReason::Timeout);
                 cx.calls.client.hurry(queued.step_ticket as u64, true);
             }

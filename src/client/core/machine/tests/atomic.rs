@@ -90,13 +90,13 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
             let outcomes = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
             let found = a.matches(&format!("<{first}>")).count();
             match outcomes[0] {
-                OwnedOutcome::Applied { effect: Effect::Done, log_position: start, .. } => {
+                OwnedOutcome::Applied { effect: Effect::Done, place: start, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
                     for (position, saved) in (start.position..).zip(outcomes) {
-                        let OwnedOutcome::Applied { log_position, .. } = saved else {
+                        let OwnedOutcome::Applied { place, .. } = saved else {
                             panic!("{saved:?}")
                         };
-                        assert_eq!(*log_position, Place { position, ..*start }, "seed {seed}");
+                        assert_eq!(*place, Place { position, ..*start }, "seed {seed}");
                     }
                     applied += 1;
                 }
