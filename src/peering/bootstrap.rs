@@ -136,6 +136,12 @@ struct ContactedPeer {
     answer: Option<InquiryResult>,
 }
 
+impl ContactedPeer {
+    const fn new(now: Time, node: NodeId, address: String, is_initial_node: bool) -> Self {
+        Self { node, address, is_initial_node, next_inquiry_at: Some(now), answer: None }
+    }
+}
+
 #[derive(Debug)]
 enum InquiryResult {
     /// The inquiry failed or its answer is unusable, for this reason.
@@ -160,13 +166,7 @@ impl Bootstrap {
         lanes: InitialLaneCounts,
         election_timeout: Micros,
     ) -> Self {
-        let contact = |(node, address)| ContactedPeer {
-            node,
-            address,
-            is_initial_node: true,
-            next_inquiry_at: Some(now),
-            answer: None,
-        };
+        let contact = |(node, address)| ContactedPeer::new(now, node, address, true);
         let others = listed.into_iter().filter(|(id, _)| *id != node);
         let contacts: Vec<_> = others.map(contact).collect();
         let founder = contacts.iter().map(|contact| contact.node).fold(node, NodeId::min);
@@ -245,14 +245,7 @@ impl Bootstrap {
             let due = &mut self.contacts[at].next_inquiry_at;
             *due = due.map(|_| now);
         } else if self.contacts.len() < NODES_MAX {
-            let contact = ContactedPeer {
-                node: hello.node,
-                address,
-                is_initial_node: false,
-                next_inquiry_at: Some(now),
-                answer: None,
-            };
-            self.contacts.push(contact);
+            self.contacts.push(ContactedPeer::new(now, hello.node, address, false));
         }
     }
 
@@ -305,9 +298,8 @@ impl Bootstrap {
     pub fn wait_reason(&self) -> Option<String> {
         let Self { node, founder, .. } = self;
         let join = "start this node with --join and the admin address of a member";
-        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] =
-            self.best_confirmed_clusters()[..]
-        {
+        let clusters = self.best_confirmed_clusters();
+        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] = clusters[..] {
             return Some(format!(
                 "waiting, because two clusters know {node} as a member: {first:016x} through {one}, and {second:016x} \
                  through {other}. Stop the nodes of the wrong one, or {join}"
@@ -332,9 +324,8 @@ impl Bootstrap {
                  for a new cluster, remove that setting"
             ));
         }
-        if let Some((reporter, _)) =
-            self.answers().find(|it| matches!(it.1, InquiryResult::MembershipUnknown))
-        {
+        let unsure = self.answers().find(|it| matches!(it.1, InquiryResult::MembershipUnknown));
+        if let Some((reporter, _)) = unsure {
             return Some(format!(
                 "waiting for a node that knows {node}: the cluster exists, but {reporter} has a new data directory too. \
                  Start the other nodes, or {join}"
@@ -370,9 +361,8 @@ impl Bootstrap {
     /// Returns how many of the initial nodes report this node as a member of `cluster`.
     fn confirming_node_count(&self, cluster: ClusterId) -> usize {
         let listed = self.contacts.iter().filter(|contact| contact.is_initial_node);
-        listed
-            .filter(|it| matches!(it.answer, Some(InquiryResult::Member(of, _)) if of == cluster))
-            .count()
+        let answers = listed.filter_map(|contact| contact.answer.as_ref());
+        answers.filter(|it| matches!(it, InquiryResult::Member(of, _) if *of == cluster)).count()
     }
 
     /// Returns the clusters in which the most initial nodes confirm this node's membership, each with one of its nodes.
@@ -395,9 +385,8 @@ impl Bootstrap {
     fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), SettingMismatch> {
         let began = self.parameters_of(cluster).expect("other answers are useless");
         let lanes = ("--lanes", self.lanes.requested_lanes.map(u32::from), began.lanes.into());
-        for (flag, asked, theirs) in
-            [lanes, ("--groups", self.founding_config.groups, began.groups)]
-        {
+        let groups = ("--groups", self.founding_config.groups, began.groups);
+        for (flag, asked, theirs) in [lanes, groups] {
             if let Some(ours) = asked.filter(|&ours| ours != theirs) {
                 return Err(SettingMismatch { node, flag, theirs, ours });
             }

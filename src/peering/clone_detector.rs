@@ -41,11 +41,8 @@ impl<S: Copy + Eq> CloneDetector<S> {
         }
         let socket_switches =
             if socket == pings.previous_socket { pings.socket_switches + 1 } else { 0 };
-        *pings = PingHistory {
-            latest_socket: socket,
-            previous_socket: pings.latest_socket,
-            socket_switches,
-        };
+        let previous_socket = pings.latest_socket;
+        *pings = PingHistory { latest_socket: socket, previous_socket, socket_switches };
         socket_switches % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
     }
 

@@ -84,10 +84,7 @@ impl<S: Copy> Dialer<S> {
 
     /// Returns the socket, if its handshake has completed.
     pub fn ready_socket(&self) -> Option<S> {
-        match self.state {
-            DialState::Up(token) => Some(token),
-            _ => None,
-        }
+        if let DialState::Up(token) = self.state { Some(token) } else { None }
     }
 
     /// The socket, if there is one.

@@ -42,9 +42,7 @@ impl InitialLaneCounts {
         let fits = |founders: &Founders| {
             cluster != ClusterId(0) && founders.initial_group_count(cluster).is_some()
         };
-        (1..)
-            .zip(&self.founder_hashes)
-            .find_map(|(lanes, founders)| fits(founders).then_some(lanes))
+        (1..).zip(&self.founder_hashes).find(|(_, founders)| fits(founders)).map(|(lanes, _)| lanes)
     }
 }
 

@@ -186,10 +186,8 @@ impl<S: Copy + Ord> Peering<S> {
     /// Runs the timeouts and the failure detector. Call this at least every 100 ms.
     pub fn tick(&mut self, now: Time) {
         while let Some(socket) = self.handshake_deadlines.pop_due(now) {
-            if matches!(
-                self.socket_roles.get(&socket),
-                Some(SocketRole::Greeting | SocketRole::Calling(_))
-            ) {
+            let role = self.socket_roles.get(&socket);
+            if matches!(role, Some(SocketRole::Greeting | SocketRole::Calling(_))) {
                 self.close(now, socket, Ending::HandshakeTimeout);
             }
         }

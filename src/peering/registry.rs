@@ -58,10 +58,8 @@ impl IncarnationStore {
         incarnation: Incarnation,
         store: &mut dyn Storage,
     ) -> Result<(), NotAdmitted> {
-        match self.incarnations.admit(now, node, incarnation)? {
-            None => Ok(()),
-            Some(first) => Ok(self.accept(node, first, store)?),
-        }
+        let Some(first) = self.incarnations.admit(now, node, incarnation)? else { return Ok(()) };
+        Ok(self.accept(node, first, store)?)
     }
 
     /// Accepts `incarnation` as a replacement at Unix time `second`. Returns whether anything changed.
@@ -72,17 +70,14 @@ impl IncarnationStore {
         incarnation: Incarnation,
         store: &mut dyn Storage,
     ) -> Result<bool, NoSpace> {
-        match self.incarnations.replacement_record(second, node, incarnation) {
-            None => Ok(false),
-            Some(known) => self.accept(node, known, store).map(|()| true),
-        }
+        let record = self.incarnations.replacement_record(second, node, incarnation);
+        record.map_or(Ok(false), |known| self.accept(node, known, store).map(|()| true))
     }
 
     /// Stores a replacement reported by another node. Returns whether it is a change, since every ping repeats it.
     pub(super) fn merge(&mut self, reported: &Replaced, store: &mut dyn Storage) -> bool {
-        let Some((known, changes)) = self.incarnations.check_replacement(reported) else {
-            return false;
-        };
+        let newer = self.incarnations.check_replacement(reported);
+        let Some((known, changes)) = newer else { return false };
         self.accept(reported.node, known, store).is_ok() && changes
     }
 

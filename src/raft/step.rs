@@ -117,11 +117,8 @@ impl Raft {
                 self.handle_append(now, from, previous, commit_index, entries, output);
             }
             MessageBody::AppendResponse { match_index, provisional, partial } => {
-                let ack = AppendAck {
-                    match_index,
-                    quorum_excluded: provisional,
-                    is_config_unapplied: partial,
-                };
+                let (quorum_excluded, is_config_unapplied) = (provisional, partial);
+                let ack = AppendAck { match_index, quorum_excluded, is_config_unapplied };
                 self.handle_append_response(now, from, ack, output);
             }
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {

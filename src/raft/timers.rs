@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 
 use super::state::{Leader, NEVER, Progress, Raft, Role, quorum};
-use super::types::{Bug, Configuration, Output, RaftConfig};
+use super::types::{Bug, Output};
 
 impl Raft {
     /// Returns when the next `Input::Tick` is due; `Time(u64::MAX)` if never.
@@ -93,24 +93,21 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if now >= self.quorum_deadline(leader))
     }
 
+    /// Returns when the leader must step down unless more responses arrive (thesis, section 6.2).
     fn quorum_deadline(&self, leader: &Leader) -> Time {
-        quorum_deadline(&self.config, self.membership.current(), leader)
-    }
-}
-
-/// Returns when the leader must step down unless more responses arrive (thesis, section 6.2).
-fn quorum_deadline(config: &RaftConfig, members: &Configuration, leader: &Leader) -> Time {
-    let checks_quorum = config.check_quorum && !config.has_bug(Bug::SilenceKeepsTheLeader);
-    if !checks_quorum || leader.quiescent {
-        return NEVER;
-    }
-    let last_contact = |node| {
-        if node == config.node {
+        let config = &self.config;
+        let checks_quorum = config.check_quorum && !config.has_bug(Bug::SilenceKeepsTheLeader);
+        if !checks_quorum || leader.quiescent {
             return NEVER;
         }
-        leader.peer(node).map_or(Time::default(), |peer: &Progress| peer.last_contact)
-    };
-    quorum::quorum_value(members, last_contact).map_or(NEVER, |contact_at| {
-        contact_at + config.election_timeout + leader.check_quorum_grace
-    })
+        let last_contact = |node| {
+            if node == config.node {
+                return NEVER;
+            }
+            leader.peer(node).map_or(Time::default(), |peer: &Progress| peer.last_contact)
+        };
+        quorum::quorum_value(self.membership.current(), last_contact).map_or(NEVER, |contact_at| {
+            contact_at + config.election_timeout + leader.check_quorum_grace
+        })
+    }
 }

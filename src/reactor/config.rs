@@ -62,13 +62,15 @@ impl ReactorConfig {
         self.segment_bytes.saturating_mul(self.live_segments_max as u64)
     }
 
+    /// Whether this core hosts the node's replica of `group`, if the node has one.
+    pub(crate) fn is_home_of(&self, group: GroupId) -> bool {
+        ShardMap::home_core(group, self.smp) == self.core
+    }
+
     /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
-        wal::LogConfig {
-            owner: self.identity(),
-            segment_bytes: self.segment_bytes,
-            seed: self.log_salt_seed,
-        }
+        let owner = self.identity();
+        wal::LogConfig { owner, segment_bytes: self.segment_bytes, seed: self.log_salt_seed }
     }
 
     /// Returns the maximum bytes of commands batched into one entry. An entry must fit an empty segment, and simulated

@@ -112,12 +112,8 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
 }
 
 fn entry_to_wire(entry: &raft::Entry) -> SharedEntry {
-    SharedEntry {
-        term: entry.term,
-        timestamp: entry.timestamp.0,
-        kind: entry_kind(entry.kind, &entry.payload),
-        payload: entry.payload.clone(),
-    }
+    let (kind, payload) = (entry_kind(entry.kind, &entry.payload), entry.payload.clone());
+    SharedEntry { term: entry.term, timestamp: entry.timestamp.0, kind, payload }
 }
 
 /// Converts a refusal to its wire form, with the reason codes of `schema/peer.fbs`.
@@ -238,13 +234,9 @@ fn copy_entries(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::En
     let mut entries = Vec::with_capacity(view.len());
     for entry in view {
         index = Index(index.0.checked_add(1)?);
-        entries.push(raft::Entry {
-            term: entry.term,
-            index,
-            timestamp: WallTime(entry.timestamp),
-            kind: kind_from_number(entry.kind)?,
-            payload: Bytes::copy_of(entry.payload),
-        });
+        let (term, timestamp) = (entry.term, WallTime(entry.timestamp));
+        let (kind, payload) = (kind_from_number(entry.kind)?, Bytes::copy_of(entry.payload));
+        entries.push(raft::Entry { term, index, timestamp, kind, payload });
     }
     Some(entries)
 }
@@ -271,12 +263,9 @@ pub(crate) fn to_kv_command<'a>(operation: &wire_client::Operation<'a>) -> Optio
 }
 
 pub(crate) fn answer_to_wire(answer: &kv::Answer) -> wire_client::Answer {
-    wire_client::Answer {
-        status: status_to_wire(answer.status),
-        number: answer.number,
-        index: answer.logged_at.index,
-        position: answer.logged_at.position,
-    }
+    let kv::Position { index, position } = answer.logged_at;
+    let status = status_to_wire(answer.status);
+    wire_client::Answer { status, number: answer.number, index, position }
 }
 
 pub(crate) fn status_to_wire(status: kv::Status) -> wire_client::Status {

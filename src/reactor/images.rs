@@ -96,11 +96,8 @@ impl CowImageLimiter {
         let pages_due =
             usize::try_from((seen.0 - self.last_write_totals.0) / page_bytes).unwrap_or(usize::MAX);
         let pages_due = if has_call_ended { SNAPSHOT_PAGE_COUNT } else { pages_due };
-        let pause = if self.may_exceed_budget || core.memory.image_bytes == 0 {
-            MEASUREMENT_INTERVALS.0
-        } else {
-            MEASUREMENT_INTERVALS.1
-        };
+        let is_urgent = self.may_exceed_budget || core.memory.image_bytes == 0;
+        let pause = if is_urgent { MEASUREMENT_INTERVALS.0 } else { MEASUREMENT_INTERVALS.1 };
         let at = self.last_step_at + pause;
         if now < at && pages_due < PAGES_PER_MEASUREMENT {
             // Check again later, because this event-loop turn may have freed some images.

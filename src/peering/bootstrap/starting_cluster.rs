@@ -43,10 +43,10 @@ impl Bootstrap {
     ) -> Result<StartingCluster, String> {
         let founders = self.founding_config.founders;
         let cluster = match origin {
-            StartMode::Founder => random_id_bits
-                .map_or(founders.derived_id(groups), |random_id_bits| {
-                    founders.random_id(groups, random_id_bits)
-                }),
+            StartMode::Founder if let Some(bits) = random_id_bits => {
+                founders.random_id(groups, bits)
+            }
+            StartMode::Founder => founders.derived_id(groups),
             StartMode::FirstStart(cluster) | StartMode::Member(cluster, _) => cluster,
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");

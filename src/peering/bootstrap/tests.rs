@@ -98,9 +98,8 @@ fn a_blocked_node_reports_the_reason() {
 
 #[test]
 fn a_removed_initial_node_never_founds_a_cluster() {
-    for (cluster, has_met) in
-        [(founders(4).random_id(1, 9), false), (founders(4).derived_id(1), true)]
-    {
+    let cases = [(founders(4).random_id(1, 9), false), (founders(4).derived_id(1), true)];
+    for (cluster, has_met) in cases {
         for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
             let mut node = new_node(N1, 4, state, Time(0));
             let removed = PeerHelloReply { map: None, ..member_reply(NodeId(4), cluster, has_met) };

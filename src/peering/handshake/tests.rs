@@ -44,20 +44,16 @@ type HelloMutation = fn(&mut PeerHello);
 
 #[test]
 fn each_invalid_handshake_gets_its_specific_refusal() {
+    let wrong_node = Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(1) };
+    let outdated_map = Refusal::OutdatedMap { node: NodeId(1), epoch: 1 };
     let cases: [(HelloMutation, Refusal); 8] = [
         (|hello| hello.protocol = 9, Refusal::ProtocolMismatch(9)),
         (|hello| hello.cluster = ClusterId(8), Refusal::WrongCluster { theirs: 8, ours: 7 }),
         (|hello| hello.cluster = ClusterId(0), Refusal::WrongCluster { theirs: 0, ours: 7 }),
-        (
-            |hello| hello.wanted_node = NodeId(3),
-            Refusal::WrongNode { wanted: NodeId(3), actual: NodeId(1) },
-        ),
+        (|hello| hello.wanted_node = NodeId(3), wrong_node),
         (|hello| hello.node = NodeId(1), Refusal::DuplicateNodeId(NodeId(1))),
         (|hello| hello.node = NodeId(9), Refusal::UnknownNode { node: NodeId(9), epoch: 1 }),
-        (
-            |hello| (hello.node, hello.epoch) = (NodeId(9), 2),
-            Refusal::OutdatedMap { node: NodeId(1), epoch: 1 },
-        ),
+        (|hello| (hello.node, hello.epoch) = (NodeId(9), 2), outdated_map),
         (|hello| hello.wanted_core = CoreId(2), Refusal::NoSuchCore { wanted: CoreId(2), smp: 2 }),
     ];
     with_local_node(|local| {
@@ -86,11 +82,8 @@ fn an_answer_must_come_from_the_node_that_was_called() {
 
 #[test]
 fn a_client_may_omit_the_cluster_id_but_not_send_a_wrong_one() {
-    let hello = |cluster| ClientHello {
-        protocol: PROTOCOL_VERSION,
-        cluster: ClusterId(cluster),
-        group: GroupId(1),
-    };
+    let (protocol, group) = (PROTOCOL_VERSION, GroupId(1));
+    let hello = |cluster| ClientHello { protocol, cluster: ClusterId(cluster), group };
     with_local_node(|local| {
         assert_eq!(local.check_client(&hello(0)), Ok(()));
         assert_eq!(local.check_client(&hello(7)), Ok(()));

@@ -23,16 +23,14 @@ impl<S: Copy + Ord> Peering<S> {
                 let ReachedNode { node, incarnation, smp, .. } = reached;
                 let peer = PeerNode {
                     up: true,
-                    is_unmonitored: false,
                     up_at: now,
                     down_since: now,
                     incarnation,
                     smp,
                     resp_address,
                     plain_address,
-                    clock_offset: None,
-                    round_trip: None,
                     down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
+                    ..PeerNode::default()
                 };
                 if self.nodes.insert(node, peer).is_some_and(|before| before.is_unmonitored) {
                     // An unmonitored node may have restarted unnoticed, so report it down first.
@@ -90,20 +88,16 @@ impl<S: Copy + Ord> Peering<S> {
         let silence_max = silence_max(self.settings.election_timeout);
         let actions =
             self.detectors.iter_mut().map(|(&node, it)| (node, it.poll(now, silence_max)));
-        for (node, action) in
-            actions.filter(|(_, action)| *action != Action::Nothing).collect::<Vec<_>>()
-        {
+        let due: Vec<_> = actions.filter(|(_, action)| *action != Action::Nothing).collect();
+        for (node, action) in due {
             match action {
                 Action::Nothing => {}
                 Action::Connect => self.dial(now, DialPurpose::Detector(node)),
                 Action::Close(socket) => self.close(now, socket, Ending::NodeDown),
                 Action::Ping(socket, number) => {
-                    let ping = Ping {
-                        number,
-                        replaced: self.incarnations().replacements(),
-                        wants_digest: self.digests.should_request(node, number),
-                        ..Ping::default()
-                    };
+                    let replaced = self.incarnations().replacements();
+                    let wants_digest = self.digests.should_request(node, number);
+                    let ping = Ping { number, replaced, wants_digest, ..Ping::default() };
                     self.send(socket, |bytes| ping.encode(bytes));
                 }
             }
@@ -160,9 +154,8 @@ impl<S: Copy + Ord> Peering<S> {
             );
         }
         let digest = if wants_digest { self.digests.own_digest.clone() } else { Vec::new() };
-        self.send(socket, |bytes| {
-            Ping { number, clock, digest, ..Ping::default() }.encode_pong(bytes);
-        });
+        let pong = Ping { number, clock, digest, ..Ping::default() };
+        self.send(socket, |bytes| pong.encode_pong(bytes));
         for replacement in replaced {
             if replacement.node == self.settings.node {
                 if replacement.incarnation != self.settings.incarnation {

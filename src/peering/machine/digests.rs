@@ -61,9 +61,8 @@ impl<S: Copy + Ord> Peering<S> {
 impl StatusDigests {
     /// Whether ping `number` should ask `node` for its status summary.
     pub(super) fn should_request(&mut self, node: NodeId, number: u64) -> bool {
-        self.pending_requests
-            .get_mut(&node)
-            .is_some_and(|ping| *ping.get_or_insert(number) == number)
+        let request = self.pending_requests.get_mut(&node);
+        request.is_some_and(|ping| *ping.get_or_insert(number) == number)
     }
 
     pub(super) fn record_reply(&mut self, now: Time, node: NodeId, number: u64, digest: Vec<u8>) {

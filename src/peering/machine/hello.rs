@@ -71,9 +71,8 @@ impl<S: Copy + Ord> Peering<S> {
     /// Replaces a connection that this core has made. The node counts as down only if the new one fails, so no election
     /// follows. Other sockets are ignored.
     pub fn redial(&mut self, now: Time, socket: S) {
-        let Some(dial) = self.socket_roles.get(&socket).and_then(|role| role.purpose()) else {
-            return;
-        };
+        let role = self.socket_roles.get(&socket);
+        let Some(dial) = role.and_then(|role| role.purpose()) else { return };
         self.socket_roles.remove(&socket);
         self.outputs.push_back(Output::Close(socket, Ending::Superseded));
         match dial {

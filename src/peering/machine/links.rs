@@ -33,11 +33,8 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
         self.mark_used(now, to.node);
-        let link = self.links.entry(to).or_insert_with(|| Link {
-            dialer: Dialer::default(),
-            queue: Vec::new(),
-            is_used: true,
-        });
+        let new_link = || Link { dialer: Dialer::default(), queue: Vec::new(), is_used: true };
+        let link = self.links.entry(to).or_insert_with(new_link);
         link.is_used = true;
         if let Some(socket) = link.dialer.ready_socket() {
             return Some((socket, bytes));
@@ -75,9 +72,8 @@ impl<S: Copy + Ord> Peering<S> {
         self.check_hello_reply(peer.node, &reply)?;
         let known = self.nodes.get(&peer.node);
         if !known.is_some_and(|known| known.up && known.incarnation == reply.incarnation) {
-            return Err(Ending::Refused(
-                "the failure detector has not met this incarnation".to_owned(),
-            ));
+            let reason = "the failure detector has not met this incarnation";
+            return Err(Ending::Refused(reason.to_owned()));
         }
         tracing::debug!(core = %self.settings.core, %peer, "link out");
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");

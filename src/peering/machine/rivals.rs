@@ -56,9 +56,8 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     fn is_rival(&self, node: NodeId, cluster: ClusterId) -> bool {
-        let Some(FoundingConfig { founders, state, .. }) = self.settings.founding_config else {
-            return false;
-        };
+        let config = self.settings.founding_config;
+        let Some(FoundingConfig { founders, state, .. }) = config else { return false };
         // All single-node clusters with default settings have the same name and initial nodes, so a match proves
         // little. A cluster to which the operator has added a node counts as the intended one.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();

@@ -73,9 +73,8 @@ impl NodePair {
             }
             Output::Send(socket, bytes) => {
                 for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
-                    if let Some(link) =
-                        other.on_frame((now, WallTime(now.0)), socket, &frame, &mut Disk::default())
-                    {
+                    let (clocks, disk) = ((now, WallTime(now.0)), &mut Disk::default());
+                    if let Some(link) = other.on_frame(clocks, socket, &frame, disk) {
                         other.add_inbound_link(now, socket, link.from);
                     }
                 }
@@ -147,9 +146,8 @@ fn a_wiped_node_is_refused_until_it_is_replaced() {
     let mut pair = NodePair::connected();
     pair.nodes[1] = new_node(2, 2);
     assert_eq!(pair.run(5_000), ["n2 down"]);
-    pair.nodes[0]
-        .replace_incarnation((pair.now, WallTime(0)), N2.node, Incarnation(2), &mut Disk::default())
-        .unwrap();
+    let (clocks, disk) = ((pair.now, WallTime(0)), &mut Disk::default());
+    pair.nodes[0].replace_incarnation(clocks, N2.node, Incarnation(2), disk).unwrap();
     assert_eq!(pair.run(2_000), ["n1 up", "n2 up"]);
 }
 

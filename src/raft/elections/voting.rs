@@ -15,11 +15,10 @@
 //!
 //! Source: Raft, sections 5.2 and 5.4.1.
 
-use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time};
+use sunstar_base::{Bytes, NodeId, Term, Time};
 
 use crate::state::{
-    CandidateState, EntryId, Leader, LeaderLease, Progress, Raft, ReadHeartbeatTargets, ReadRounds,
-    Role, VoteResult, is_restart_marker, quorum,
+    CandidateState, EntryId, Leader, Progress, Raft, Role, VoteResult, is_restart_marker, quorum,
 };
 use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
 
@@ -148,12 +147,7 @@ impl Raft {
         if self.must_withhold_vote(now, message) {
             return true;
         }
-        let request = match message.body {
-            MessageBody::PreVote { .. } => true,
-            MessageBody::Vote { transfer, .. } => !transfer,
-            _ => false,
-        };
-        if !request || !self.config.check_quorum {
+        if !message.body.challenges_leader() || !self.config.check_quorum {
             return false;
         }
         match &self.role {
@@ -261,10 +255,8 @@ impl Raft {
             return;
         }
         candidacy.record_vote(from, granted);
-        match quorum::tally_votes(
-            &self.config.election_voters(self.membership.current()),
-            &candidacy.votes,
-        ) {
+        let voters = self.config.election_voters(self.membership.current());
+        match quorum::tally_votes(&voters, &candidacy.votes) {
             VoteResult::Won => self.become_candidate(now, false, output),
             VoteResult::Lost => self.become_follower(now, None, output),
             VoteResult::Pending => {}
@@ -287,10 +279,8 @@ impl Raft {
             return self.become_leader(now, output);
         }
         candidacy.record_vote(from, granted);
-        match quorum::tally_votes(
-            &self.config.election_voters(self.membership.current()),
-            &candidacy.votes,
-        ) {
+        let voters = self.config.election_voters(self.membership.current());
+        match quorum::tally_votes(&voters, &candidacy.votes) {
             VoteResult::Won => self.become_leader(now, output),
             VoteResult::Lost => self.become_follower(now, None, output),
             VoteResult::Pending => {}
@@ -309,23 +299,10 @@ impl Raft {
             Progress::new(node, last_index, now).with_incarnation(incarnation)
         };
         let peers = self.replication_targets().into_iter().map(peer).collect();
-        self.role = Role::Leader(Leader {
-            peers,
-            durable_index: Index::ZERO,
-            transfer: None,
-            quiescent: false,
-            check_quorum_grace: Micros(0),
-            lease: LeaderLease::default(),
-            reads: ReadRounds::default(),
-            read_targets: ReadHeartbeatTargets::default(),
-        });
-        let noop = Entry {
-            term: self.hard_state.term,
-            index: last_index.next(),
-            timestamp: self.log.next_timestamp(self.log.last_timestamp()),
-            kind: EntryKind::Noop,
-            payload: Bytes::new(),
-        };
+        self.role = Role::Leader(Leader { peers, ..Leader::default() });
+        let (term, index) = (self.hard_state.term, last_index.next());
+        let timestamp = self.log.next_timestamp(self.log.last_timestamp());
+        let noop = Entry { term, index, timestamp, kind: EntryKind::Noop, payload: Bytes::new() };
         if !self.config.has_bug(Bug::NoEntryOnTakingOffice) {
             self.append_as_leader(noop, output);
         }

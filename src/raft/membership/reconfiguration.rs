@@ -72,7 +72,9 @@ impl Raft {
         let is_settled = self.is_configuration_committed();
         assert!(is_settled || self.config.has_bug(Bug::TwoChangesAtOnce), "two changes at once");
         let timestamp = self.log.next_timestamp(wall);
-        let index = self.append_configuration(configuration, timestamp, output);
+        let (term, index) = (self.hard_state.term, self.log.last_index().next());
+        let (kind, payload) = (EntryKind::Configuration, configuration.encode());
+        self.append_as_leader(Entry { term, index, timestamp, kind, payload }, output);
         self.configuration_changed(now, output);
         (self.hard_state.term, index)
     }
@@ -190,19 +192,6 @@ impl Raft {
         for peer in leader.peers.iter().filter(|peer| !members.contains(&peer.node)) {
             sender.announce_commit(peer, output);
         }
-    }
-
-    fn append_configuration(
-        &mut self,
-        configuration: &Configuration,
-        timestamp: WallTime,
-        output: &mut Output,
-    ) -> Index {
-        let (term, index) = (self.hard_state.term, self.log.last_index().next());
-        let payload = configuration.encode();
-        let kind = EntryKind::Configuration;
-        self.append_as_leader(Entry { term, index, timestamp, kind, payload }, output);
-        index
     }
 
     /// Adapts the leader to a new configuration. Pending entries and reads may now have a quorum, or need other voters.

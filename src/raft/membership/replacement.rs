@@ -116,10 +116,8 @@ impl Configuration {
         let other = |&&node: &&NodeId| {
             self.is_member(node) && self.incarnation_of(node) != target.incarnation_of(node)
         };
-        match target.voters.iter().find(other) {
-            Some(&node) => Err(ConfigurationError::OtherIncarnation(node)),
-            None => Ok(()),
-        }
+        let changed = target.voters.iter().find(other);
+        changed.map_or(Ok(()), |&node| Err(ConfigurationError::OtherIncarnation(node)))
     }
 }
 

@@ -94,14 +94,10 @@ impl Raft {
     /// Starts the joint phase of a pending membership change, if its future voters have caught up.
     pub(crate) fn promote_if_caught_up(&mut self, now: Time, output: &mut Output) {
         let staged = self.configuration();
-        if !staged.is_staged()
-            || !self.may_promote()
-            || !self.are_ready_to_vote(&staged.voters_next)
-        {
-            return;
+        if staged.is_staged() && self.may_promote() && self.are_ready_to_vote(&staged.voters_next) {
+            let target = staged.after_promotion();
+            self.enter_joint(now, self.log.last_timestamp(), &target, output);
         }
-        let target = staged.after_promotion();
-        self.enter_joint(now, self.log.last_timestamp(), &target, output);
     }
 
     /// Whether this leader may promote learners now. During a leadership transfer it leaves that to its successor.

@@ -84,10 +84,8 @@ impl Raft {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let round = leader.reads.latest_round();
-        let old_targets = std::mem::replace(
-            &mut leader.read_targets,
-            ReadHeartbeatTargets::All { first_round: round },
-        );
+        let all_peers = ReadHeartbeatTargets::All { first_round: round };
+        let old_targets = std::mem::replace(&mut leader.read_targets, all_peers);
         for peer in leader.peers.iter_mut().filter(|peer| !old_targets.includes(peer.node)) {
             sender.send_heartbeat(peer, now, round, output);
         }

@@ -34,7 +34,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::state::{Raft, Role, VotePromise};
-use crate::types::{Bug, Message, MessageBody};
+use crate::types::{Bug, Message};
 
 impl Raft {
     /// Whether this replica is a leader with a valid lease, and so can serve reads without contacting a quorum.
@@ -74,14 +74,8 @@ impl Raft {
 
     /// Whether `message` requests a vote that this replica must withhold to protect another leader's lease.
     pub(crate) fn must_withhold_vote(&self, now: Time, message: &Message) -> bool {
-        let request = match message.body {
-            MessageBody::PreVote { .. } => true,
-            MessageBody::Vote { transfer, .. } => !transfer,
-            _ => false,
-        };
-        let free = self.config.has_bug(Bug::LeaseNeedsNoPromise);
-        request
-            && !free
+        message.body.challenges_leader()
+            && !self.config.has_bug(Bug::LeaseNeedsNoPromise)
             && now < self.vote_promise.expires_at
             && self.vote_promise.leader != Some(message.from)
     }

@@ -76,11 +76,8 @@ impl Raft {
         let first =
             (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
         let initial_voters = first.map(|first| first.voters.clone()).unwrap_or_default();
-        self.recovery = Some(Recovery {
-            needs_new_request_id,
-            initial_voters,
-            ..Recovery::new(now, doubt, request)
-        });
+        let fresh = Recovery::new(now, doubt, request);
+        self.recovery = Some(Recovery { needs_new_request_id, initial_voters, ..fresh });
     }
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
@@ -176,9 +173,7 @@ impl Raft {
 
     /// Whether all other voters, apart from `exceptions`, have reported an intact stored term, and they form a quorum.
     fn has_voter_terms_except(&self, exceptions: &[NodeId]) -> bool {
-        let Some(Recovery { intact_term_voters: intact, .. }) = &self.recovery else {
-            return true;
-        };
+        let Some(Recovery { intact_term_voters: intact, .. }) = &self.recovery else { return true };
         let members = self.membership.current();
         let is_accounted_for = |voter| intact.contains(&voter) || exceptions.contains(&voter);
         members.other_voters(self.config.node).all(is_accounted_for)
@@ -187,10 +182,7 @@ impl Raft {
 
     /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
     fn restart_recovery_query(&mut self, now: Time) {
-        let Some(id_source) = self.request_id_source.as_ref().filter(|_| self.leader().is_some())
-        else {
-            return;
-        };
+        let (Some(id_source), Some(_)) = (&self.request_id_source, self.leader()) else { return };
         if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_request_id) {
             // Keep the voters that reported an empty disk: an initial voter that missed the first election needs them.
             let (initial_voters, blank_disk_voters) =
@@ -212,10 +204,8 @@ impl Raft {
     /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
     fn query_reachable_peer(&mut self, peer: NodeId, output: &mut Output) {
         let is_pending = self.unheard().any(|voter| voter == peer);
-        if let Some(state) =
-            self.recovery.as_mut().filter(|it| !it.peers_queried_back.contains(&peer))
-            && is_pending
-        {
+        let Some(state) = &mut self.recovery else { return };
+        if is_pending && !state.peers_queried_back.contains(&peer) {
             state.peers_queried_back.push(peer);
             self.send_recovery_query(peer, output);
         }

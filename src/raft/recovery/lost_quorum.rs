@@ -65,14 +65,10 @@ impl Raft {
         }
         // The term must not overflow in two increments: for the forced configuration entry, and for the next election.
         let next = self.hard_state.term.0.checked_add(2).ok_or(ForceError::NoTerm)?;
-        let term = Term(next - 1);
-        let entry = Entry {
-            term,
-            index: self.log.last_index().next(),
-            timestamp: self.log.next_timestamp(self.log.last_timestamp()),
-            kind: EntryKind::Configuration,
-            payload: configuration.encode(),
-        };
+        let (term, index) = (Term(next - 1), self.log.last_index().next());
+        let timestamp = self.log.next_timestamp(self.log.last_timestamp());
+        let payload = configuration.encode();
+        let entry = Entry { term, index, timestamp, kind: EntryKind::Configuration, payload };
         // The replica votes for itself, because no other node may append entries in this term.
         self.hard_state = HardState { term, vote: Some(node) };
         output.hard_state = Some(self.hard_state);

@@ -71,9 +71,8 @@ impl Raft {
     /// Advances a follower's commit index to the last local entry of this term that a quorum has acknowledged.
     pub(crate) fn commit_from_peer_acks(&mut self, output: &mut Output) {
         let Role::Follower(Follower { peer_acks, .. }) = &self.role else { return };
-        if !self.config.counts_everywhere
-            || peer_acks.configuration_index != self.membership.current_index()
-        {
+        let is_current = peer_acks.configuration_index == self.membership.current_index();
+        if !self.config.counts_everywhere || !is_current {
             return;
         }
         let members = self.config.commit_voters(self.membership.current());

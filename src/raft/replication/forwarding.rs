@@ -22,7 +22,7 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Bytes, Index, NodeId, Term, Time, WallTime};
 
-use crate::state::{Raft, Role, Waiter};
+use crate::state::{AppendedProposal, Raft, Role, Waiter};
 use crate::types::{
     Bug, Configuration, EntryKind, Forwarded, MessageBody, Outcome, Output, Refusal, WaitFor,
 };
@@ -42,7 +42,7 @@ impl Raft {
         output: &mut Output,
     ) {
         let waiter = Waiter::new(context, wait_for);
-        self.submit_entry(now, wall, (EntryKind::Command, payload), waiter, output);
+        self.submit_entry(now, wall, EntryKind::Command, payload, waiter, output);
     }
 
     /// Starts a membership change like `change_members`, forwarding it if this replica is a follower. The outcome is
@@ -60,14 +60,13 @@ impl Raft {
         if target.check().is_err() {
             return waiter.report(Outcome::Rejected(Refusal::Invalid), output);
         }
-        let entry = (EntryKind::Configuration, target.encode());
-        self.submit_entry(now, wall, entry, waiter, output);
+        self.submit_entry(now, wall, EntryKind::Configuration, target.encode(), waiter, output);
     }
 
     /// Tries to append a forwarded proposal, and responds with its log position or the reason for rejection.
     pub fn accept(&mut self, now: Time, wall: WallTime, forwarded: Forwarded, output: &mut Output) {
         let Forwarded { from, request, kind, payload } = forwarded;
-        let result = self.propose_entry(now, wall, (kind, payload), output);
+        let result = self.propose_entry(now, wall, kind, payload, output);
         self.send(from, MessageBody::ProposeResponse { request, result }, output);
         if let Ok((_, index)) = result {
             self.notify_on_commit(from, index, output);
@@ -85,7 +84,8 @@ impl Raft {
         &mut self,
         now: Time,
         wall: WallTime,
-        entry: (EntryKind, Bytes),
+        kind: EntryKind,
+        payload: Bytes,
         waiter: Waiter,
         output: &mut Output,
     ) {
@@ -94,7 +94,6 @@ impl Raft {
         }
         if let (Role::Follower(_), Some(leader)) = (&self.role, self.leader()) {
             let deadline = now + self.proposal_timeout();
-            let (kind, payload) = entry;
             let checked = self.request_id_source.is_some()
                 && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
             // Only commands get a checksum, because the leader rewrites the payload of a membership change.
@@ -106,8 +105,10 @@ impl Raft {
             return self.send_to_leader(leader, body, output);
         }
         self.discover_leader(now, output);
-        match self.propose_entry(now, wall, entry, output) {
-            Ok(position) => self.add_waiter(now, position, waiter, output),
+        match self.propose_entry(now, wall, kind, payload, output) {
+            Ok((term, index)) => {
+                self.add_waiter(now, AppendedProposal { term, index, waiter }, output);
+            }
             Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
         }
     }
@@ -116,7 +117,8 @@ impl Raft {
         &mut self,
         now: Time,
         wall: WallTime,
-        (kind, payload): (EntryKind, Bytes),
+        kind: EntryKind,
+        payload: Bytes,
         output: &mut Output,
     ) -> Result<(Term, Index), Refusal> {
         match kind {
@@ -164,7 +166,9 @@ impl Raft {
     ) {
         let Some(waiter) = self.forwarding.take_waiter(from, request) else { return };
         match result {
-            Ok(position) => self.add_waiter(now, position, waiter, output),
+            Ok((term, index)) => {
+                self.add_waiter(now, AppendedProposal { term, index, waiter }, output);
+            }
             Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
         }
     }

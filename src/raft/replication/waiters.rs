@@ -19,9 +19,9 @@
 //! Waiters survive role changes, so a deposed leader learns the outcomes from its successor. They are not persisted.
 
 use sunstar_base::checksum::crc32c;
-use sunstar_base::{Index, Micros, Term, Time};
+use sunstar_base::{Index, Micros, Time};
 
-use crate::state::{AppendedProposal, Log, Raft, Role, Waiter};
+use crate::state::{AppendedProposal, EntryId, Log, Raft, Role};
 use crate::types::{Bug, Output, Refusal, SnapshotMeta};
 
 impl Raft {
@@ -30,15 +30,9 @@ impl Raft {
         Micros(self.config.election_timeout.0.saturating_mul(PROPOSAL_TIMEOUT_FACTOR))
     }
 
-    /// Registers a proposal that a leader appended at `(term, index)`, to report later whether it has committed.
-    pub(crate) fn add_waiter(
-        &mut self,
-        now: Time,
-        (term, index): (Term, Index),
-        waiter: Waiter,
-        output: &mut Output,
-    ) {
-        self.waiters.push(AppendedProposal { term, index, waiter }, now + self.proposal_timeout());
+    /// Registers a proposal that a leader has appended, to report later whether it has committed.
+    pub(crate) fn add_waiter(&mut self, now: Time, entry: AppendedProposal, output: &mut Output) {
+        self.waiters.push(entry, now + self.proposal_timeout());
         self.resolve_waiters(output);
     }
 
@@ -51,7 +45,7 @@ impl Raft {
         let index = self.log.commit_index();
         let term = self.log.term_at(index).expect("what is committed last is at the base or after");
         let (term_at, checksum_at) = (|index| self.log.term_at(index), checksum_lookup(&self.log));
-        self.waiters.resolve((term, index), term_at, checksum_at, refusal, output);
+        self.waiters.resolve(EntryId { index, term }, term_at, checksum_at, refusal, output);
         self.waiters.complete_applied(self.log.applied_index(), output);
     }
 
@@ -63,7 +57,7 @@ impl Raft {
         output: &mut Output,
     ) {
         let refusal = Refusal::NotLeader { leader: self.leader() };
-        let position = (snapshot.term, snapshot.index);
+        let position = EntryId { index: snapshot.index, term: snapshot.term };
         let log_matches = self.log.matches(snapshot.index, snapshot.term);
         let term_at = |index| match index {
             index if index == snapshot.index => Some(snapshot.term),

@@ -61,10 +61,8 @@ impl DriftCheck {
             begun_at.map_or(Micros(0), |begun_at| begun_at.since(baseline.received_at));
         let long_enough = own_elapsed.0 >= election_timeout.0 / MIN_PERIOD_TIMEOUT_DIVISOR;
         let voter_elapsed = sample.voter_time.since(baseline.voter_time);
-        let passes = long_enough
-            && !is_old
-            && !has_restarted
-            && lease.allows_drift(own_elapsed, voter_elapsed);
+        let is_comparable = long_enough && !is_old && !has_restarted;
+        let passes = is_comparable && lease.allows_drift(own_elapsed, voter_elapsed);
         if passes || is_old || has_restarted {
             self.baseline = Some(sample);
         }

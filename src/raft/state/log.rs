@@ -126,9 +126,8 @@ impl Log {
     /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
     pub(crate) fn min_previous_index(&self) -> Index {
         let snapshot = self.snapshot.index;
-        let stored = self
-            .first_index_on_disk
-            .map(|from| if from == snapshot.next() { snapshot } else { from });
+        let previous_of = |from| if from == snapshot.next() { snapshot } else { from };
+        let stored = self.first_index_on_disk.map(previous_of);
         stored.map_or(self.base.index, |first| first.min(self.base.index))
     }
 

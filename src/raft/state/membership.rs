@@ -98,13 +98,8 @@ mod tests {
     }
 
     fn entry(index: u64, voter: u64) -> Entry {
-        Entry {
-            term: Term(1),
-            index: Index(index),
-            timestamp: WallTime(0),
-            kind: EntryKind::Configuration,
-            payload: single_voter(voter).encode(),
-        }
+        let (kind, payload) = (EntryKind::Configuration, single_voter(voter).encode());
+        Entry { term: Term(1), index: Index(index), timestamp: WallTime(0), kind, payload }
     }
 
     #[test]

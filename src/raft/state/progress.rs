@@ -23,7 +23,7 @@ use super::DriftCheck;
 use crate::types::RaftConfig;
 
 /// The leader's view of one follower, valid for one term.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
     /// The follower's incarnation (disk identity), if the configuration records one. Never changes.
@@ -127,28 +127,22 @@ impl DiskFetch {
     }
 }
 
+impl Default for ProgressState {
+    fn default() -> Self {
+        Self::Probe { probed_at: None }
+    }
+}
+
 impl Progress {
     /// Creates the progress of a follower whose log is unknown. The first probe is at `last_index`.
     pub(crate) fn new(node: NodeId, last_index: Index, now: Time) -> Self {
         Self {
             node,
-            incarnation: None,
-            match_index: Index::ZERO,
-            quorum_match_index: Index::ZERO,
-            config_applied_index: Index::ZERO,
-            quorum_excluded: false,
             next_index: last_index.next(),
-            reported_commit_index: Index::ZERO,
-            awaited_commit_index: Index::ZERO,
-            sent_commit_index: Index::ZERO,
-            state: ProgressState::Probe { probed_at: None },
-            disk_fetch: DiskFetch::default(),
             last_contact: now,
             last_sent_at: now,
             heartbeat_sent_at: now,
-            acked_read_round: 0,
-            acked_lease_round: 0,
-            clock_drift: DriftCheck::default(),
+            ..Self::default()
         }
     }
 

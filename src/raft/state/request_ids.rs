@@ -29,19 +29,12 @@ pub(crate) struct RequestGate {
 impl RequestIdSource {
     /// Creates the ID source from a starting replica's seed, start time and persistent state.
     pub(crate) fn new(now: Time, seed: u64, initial_hard_state: HardState, log: &Log) -> Self {
-        let id_seed = hash_words([
-            seed,
-            now.0,
-            initial_hard_state.term.0,
-            initial_hard_state.vote.map_or(0, |vote| vote.0),
-            log.last_term().0,
-            log.last_index().0,
-        ]);
-        let gate = RequestGate {
-            initial_hard_state,
-            durability_marker_id: id_seed,
-            held_requests: Vec::new(),
-        };
+        let HardState { term, vote } = initial_hard_state;
+        let vote = vote.map_or(0, |vote| vote.0);
+        let id_seed =
+            hash_words([seed, now.0, term.0, vote, log.last_term().0, log.last_index().0]);
+        let held_requests = Vec::new();
+        let gate = RequestGate { initial_hard_state, durability_marker_id: id_seed, held_requests };
         Self { id_seed, is_initialized: false, request_gate: Some(gate) }
     }
 

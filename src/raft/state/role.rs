@@ -14,7 +14,7 @@ pub(crate) enum Role {
     Leader(Leader),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Follower {
     /// The leader of the current term, once a message from it has arrived.
     pub(crate) leader: Option<NodeId>,
@@ -49,7 +49,7 @@ pub(crate) struct CandidateState {
     pub(crate) is_transfer: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Leader {
     /// Whether the group is idle, so that the leader has no heartbeats or timers. Set at a tick; cleared by `wake`.
     pub(crate) quiescent: bool,
@@ -82,18 +82,7 @@ pub(crate) struct LeadershipTransfer {
 impl Follower {
     /// Creates a follower with no leader and an expired election timer, which the caller must set.
     pub(crate) fn new(now: Time) -> Self {
-        Self {
-            leader: None,
-            last_contact: now,
-            leader_run_id: None,
-            suspects_leader: false,
-            leader_queried_at: None,
-            leader_match_index: Index::ZERO,
-            heartbeat_commit: Index::ZERO,
-            election_at: now,
-            forwarded_reads: ForwardedReads::default(),
-            peer_acks: PeerAcks::default(),
-        }
+        Self { last_contact: now, election_at: now, ..Self::default() }
     }
 }
 
@@ -116,6 +105,13 @@ impl Leader {
     pub(crate) fn peer_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
         self.peers.iter_mut().find(|peer| peer.node == node)
     }
+
+    /// Returns the leadership transfer's target if it has been sent `TimeoutNow`, which is resent with heartbeats.
+    pub(crate) fn timeout_now_target(&self) -> Option<NodeId> {
+        let transfer = self.transfer.filter(|transfer| transfer.timeout_now_sent)?;
+        assert!(self.lease.revoked, "keeps its lease after TimeoutNow to {}", transfer.to);
+        Some(transfer.to)
+    }
 }
 
 impl CandidateState {
@@ -128,15 +124,6 @@ impl CandidateState {
 
     pub(crate) fn has_voted(&self, voter: NodeId) -> bool {
         self.votes.iter().any(|vote| vote.0 == voter)
-    }
-}
-
-impl Leader {
-    /// Returns the leadership transfer's target if it has been sent `TimeoutNow`, which is resent with heartbeats.
-    pub(crate) fn timeout_now_target(&self) -> Option<NodeId> {
-        let transfer = self.transfer.filter(|transfer| transfer.timeout_now_sent)?;
-        assert!(self.lease.revoked, "keeps its lease after TimeoutNow to {}", transfer.to);
-        Some(transfer.to)
     }
 }
 

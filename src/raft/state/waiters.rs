@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Index, Term, Time};
 
+use super::EntryId;
 use crate::types::{Outcome, Output, Refusal, WaitFor};
 
 /// A caller that awaits the outcome of a proposal.
@@ -66,7 +67,7 @@ impl Waiters {
     /// Resolves the proposals that a commit up to `commit_index` decides. `term_at` returns committed terms, if known.
     pub(crate) fn resolve(
         &mut self,
-        (commit_term, commit_index): (Term, Index),
+        EntryId { index: commit_index, term: commit_term }: EntryId,
         term_at: impl Fn(Index) -> Option<Term>,
         checksum_at: impl Fn(Index) -> Option<u32>,
         refusal: Refusal,

@@ -200,6 +200,11 @@ impl MessageBody {
         )
     }
 
+    /// Whether this message requests a vote or pre-vote, other than for a leadership transfer.
+    pub(crate) fn challenges_leader(&self) -> bool {
+        matches!(self, Self::PreVote { .. } | Self::Vote { transfer: false, .. })
+    }
+
     /// Whether this message reveals a vote or the log's contents, and so must wait until they are durable.
     pub(crate) fn needs_durability(&self) -> bool {
         matches!(

@@ -81,8 +81,7 @@ impl AdminRequests {
     ) {
         match caller {
             Caller::Local(ticket) => {
-                let lost = |refusal: &GroupRefusal| refusal.reason == GroupError::NoLeader;
-                if answer.as_ref().is_err_and(lost) {
+                if answer.as_ref().is_err_and(|refusal| refusal.reason == GroupError::NoLeader) {
                     // Look up the leader now, so that the next request can reach it.
                     core.query_location(group);
                 }

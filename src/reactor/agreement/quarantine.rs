@@ -68,9 +68,8 @@ impl Replica {
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
         let (term, last) = (self.raft.term(), self.last_known_index());
-        let Some((index, pending)) = self.divergence.hashes.poll(term, last, &others) else {
-            return false;
-        };
+        let request = self.divergence.hashes.poll(term, last, &others);
+        let Some((index, pending)) = request else { return false };
         for member in pending {
             self.send_hash_message(core, member, HashMessage::Ask { index });
         }
@@ -150,9 +149,7 @@ impl Replica {
         let is_up = |node| core.is_reachable(node);
         let configuration = self.raft.configuration();
         let comparison = self.divergence.hashes.add_hash(from, index, hash, configuration, is_up);
-        let Some(comparison) = comparison else {
-            return;
-        };
+        let Some(comparison) = comparison else { return };
         self.log_divergence(&comparison);
         match comparison {
             HashComparison::Equal => {}
@@ -168,8 +165,7 @@ impl Replica {
             HashComparison::NoMajority => {
                 core.divergences += 1;
                 let Some(hash) = self.divergence.hashes.hash_at(index) else { return };
-                let members: Vec<NodeId> = self.raft.configuration().members().collect();
-                for member in members.into_iter().filter(|&member| member != own) {
+                for member in self.raft.configuration().members().filter(|&member| member != own) {
                     self.send_hash_message(core, member, HashMessage::Undecided { index, hash });
                 }
             }
@@ -209,9 +205,7 @@ impl Replica {
         right: u64,
     ) {
         let recorded = self.divergence.hashes.hash_at(index);
-        let Some(own) = recorded.filter(|own| *own != right) else {
-            return;
-        };
+        let Some(own) = recorded.filter(|own| *own != right) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, right)]);
         self.divergence.hashes.record_mismatch(index, hashes);
         if !self.is_quarantined() {
@@ -319,8 +313,7 @@ impl Replica {
     }
 
     fn send_hash_message(&self, core: &mut Core, to: NodeId, message: HashMessage) {
-        let body = PeerBody::State(message);
-        core.peers.send_body(to, self.group, self.raft.term(), &body);
+        core.peers.send_body(to, self.group, self.raft.term(), &PeerBody::State(message));
     }
 }
 
@@ -331,8 +324,7 @@ impl HashCheckSchedule {
         if !replica.divergence.is_scheduled && replica.needs_hash_check() {
             replica.divergence.is_scheduled = true;
             self.pending_replicas.push(i);
-            let due = now + host.core.config.election_timeout;
-            self.next_check_at.get_or_insert(due);
+            self.next_check_at.get_or_insert(now + host.core.config.election_timeout);
         }
     }
 

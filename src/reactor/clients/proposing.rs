@@ -12,17 +12,16 @@ impl Replica {
     /// Proposes the queued control entries and client commands with timestamp `wall`. Commands may wait for a leader.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_queued_control(core, now, wall);
+        let is_leader = self.is_leader();
         // A group accepts commands only once it has adopted a shard map. A secondary lane (extra Raft log) adopts none.
-        let awaits_epoch =
-            self.is_leader() && !self.slots.has_adopted_map() && !self.lanes.is_stateless();
+        let awaits_epoch = is_leader && !self.slots.has_adopted_map() && !self.lanes.is_stateless();
         if self.awaits_leader() || awaits_epoch {
             return;
         }
-        if core.persistence.is_full() && self.is_leader() && !is_planted(PlantedBug::WritesWhenFull)
-        {
+        if core.persistence.is_full() && is_leader && !is_planted(PlantedBug::WritesWhenFull) {
             return self.reject_for_full_disk(core);
         }
-        let waits = if self.is_leader() {
+        let waits = if is_leader {
             !self.prepare_size_limit(core, now)
         } else {
             self.delays_lane_commands()

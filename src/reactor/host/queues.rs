@@ -49,8 +49,7 @@ impl Host {
         let replica = self.touch(i);
         let payload = Bytes::copy_of(&order.to_frame());
         replica.raft.propose(now, wall, payload, &mut replica.output).map_err(|error| {
-            let message = format!("the group takes nothing now: {error}");
-            refusal(GroupError::NoLeader, message)
+            refusal(GroupError::NoLeader, format!("the group takes nothing now: {error}"))
         })
     }
 

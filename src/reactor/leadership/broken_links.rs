@@ -20,9 +20,8 @@ impl Replica {
     /// Whether the replica follows, and has yet to apply what was committed before its start. Group
     /// 0 is exempt, because its log is short.
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.catching_up.remaining_entries(&self.raft) > 0
-            && !self.is_leader()
-            && self.group != META
+        let is_behind = self.catching_up.remaining_entries(&self.raft) > 0;
+        is_behind && !self.is_leader() && self.group != META
     }
 
     /// Returns a better connected voter that should lead this Raft log, if this leader cannot reach some voters.

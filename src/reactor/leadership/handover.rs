@@ -139,18 +139,15 @@ impl Replica {
         if !self.is_leader() || self.leadership.shutdown_transfers >= SHUTDOWN_TRANSFERS_MAX {
             return;
         }
+        let is_close = |node| self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX);
         let is_eligible = |node| core.peers.is_up(node) && !self.divergence.has_diverged(node);
         // A quarantined leader waits until the successor has nearly caught up, because a timed-out transfer ends its
         // term and stops replication.
-        let is_near = |node: &NodeId| {
-            !self.is_quarantined()
-                || self.raft.lag(*node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX)
-        };
+        let is_near = |node: &NodeId| !self.is_quarantined() || is_close(*node);
         let timeout = core.config.election_timeout;
         let is_fit = |node| {
             is_eligible(node) && !self.leadership.broken_links.is_unfit_to_lead(node, timeout, now)
         };
-        let is_close = |node| self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX);
         let in_zone = |node| self.is_in_zone(core, node) && is_fit(node) && is_close(node);
         let successor = self.raft.successor(in_zone).or_else(|| self.raft.successor(is_fit));
         let successor = successor.or_else(|| self.raft.successor(is_eligible));
@@ -219,11 +216,8 @@ impl Replica {
 
     /// During shutdown: whether this group's leadership transfer has finished or been given up.
     pub(crate) fn has_handed_over(&self) -> bool {
-        if self.is_leader() {
-            self.raft.transfer_target().is_none()
-        } else {
-            !self.leadership.awaits_leader()
-        }
+        let is_transferring = self.raft.transfer_target().is_some();
+        if self.is_leader() { !is_transferring } else { !self.leadership.awaits_leader() }
     }
 
     /// Hands the leadership to a voter that was not asked yet. When all were asked, pauses and

@@ -12,9 +12,9 @@ use sunstar_wire::movement::Order;
 use super::MasterService;
 use super::checks::{PlacementChecks, busy_refusal};
 use super::leader::{ProposedRequest, QueuedRequest, build_supervisor_view};
+use super::stranded::down_nodes;
 use crate::admin::AdminRequests;
 use crate::convert::map::encode_command_by;
-use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupError, GroupRefusal, refusal};
 use crate::messages::master::{PlacementOperation, refused_by_master};
@@ -112,7 +112,8 @@ impl MasterService {
         }
         let command = self.validated_command(host, i, operation)?;
         let master = replica.shard_master.master.as_deref().expect("it has passed the checks");
-        let (map, down) = (master.latest(), unreachable_nodes(&host.core, master));
+        let map = master.latest();
+        let down: BTreeSet<NodeId> = down_nodes(&host.core, map).collect();
         if waiting.awaits_reports
             && !self.leader.supervisor.has_reports_since(now, waiting.arrived_at, map, &down)
         {
@@ -122,14 +123,11 @@ impl MasterService {
         let Some(command) = command.or_else(|| fits_query_command(master, operation)) else {
             return Ok(Admission::Admitted(None));
         };
-        let memory =
+        let new_node_memory =
             if let PlacementOperation::AddNode { memory, .. } = *operation { memory } else { None };
-        let request = sunstar_placement::OperatorRequest {
-            command,
-            time: waiting.arrived_at,
-            is_forced: waiting.is_forced,
-            new_node_memory: memory,
-        };
+        let (time, is_forced) = (waiting.arrived_at, waiting.is_forced);
+        let request =
+            sunstar_placement::OperatorRequest { command, time, is_forced, new_node_memory };
         let settled = &self.leader.converged_groups(map);
         let view = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.admit_request(now, view, &down, &request) {
@@ -180,11 +178,6 @@ impl MasterService {
         self.leader.proposed_requests.push(term, index, request);
         Ok(())
     }
-}
-
-fn unreachable_nodes(core: &Core, master: &Master) -> BTreeSet<NodeId> {
-    let nodes = master.latest().nodes.iter().map(|node| node.id);
-    nodes.filter(|&node| !core.is_reachable(node)).collect()
 }
 
 /// For a `Fits` query (may these nodes host this group?): returns the command that would add them as members.

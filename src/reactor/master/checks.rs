@@ -111,11 +111,8 @@ impl PlacementChecks<'_> {
     /// Checks that group 0 has applied its whole log. An unapplied command might give slots or
     /// replicas to the group or node that is to be removed.
     fn check_log_applied(&self) -> Result<(), GroupRefusal> {
-        let replica = self.replica;
-        if replica.applied_index() == replica.raft.last_index() {
-            return Ok(());
-        }
-        Err(busy_refusal())
+        let is_applied = self.replica.applied_index() == self.replica.raft.last_index();
+        if is_applied { Ok(()) } else { Err(busy_refusal()) }
     }
 
     /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each node's incarnation must
@@ -164,9 +161,8 @@ impl PlacementChecks<'_> {
     fn check_map_history_kept(&self, command: &Command) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         let is_first = !replica.machine.rules().skips_epochs();
-        let Some(master) = replica.shard_master.master.as_deref().filter(|_| is_first) else {
-            return Ok(());
-        };
+        let master = replica.shard_master.master.as_deref();
+        let Some(master) = master.filter(|_| is_first) else { return Ok(()) };
         let oldest = |master: &Master| master.latest().epoch - master.history().len() as u64;
         let mut after = master.clone();
         if after.apply(command, WallTime(0)).is_err() || oldest(&after) == oldest(master) {

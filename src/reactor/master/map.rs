@@ -74,9 +74,7 @@ impl MasterService {
         let is_new =
             |write: &&MapWrite| is_overdue && write.epoch > host.core.migration_map().epoch;
         let overdue = self.maps.unpersisted_map.as_ref().filter(is_new).cloned();
-        let Some(MapWrite { bytes, .. }) = overdue else {
-            return;
-        };
+        let Some(MapWrite { bytes, .. }) = overdue else { return };
         host.core.broadcast_to_cores(|| CoreMessage::MapOverdue { bytes: bytes.clone() });
         use_overdue_map(host, movement, &bytes);
     }

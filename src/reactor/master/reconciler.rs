@@ -87,14 +87,11 @@ impl SlotReconciler {
 
     /// Returns the slots that `group` keeps after a forced recovery; `None` until the shard master has decided.
     pub(super) fn slots_of(&self, group: GroupId) -> Option<SlotAssignment> {
-        let ReconcileStage::Decided(ReconcileOutcome { epoch, reconciliation, .. }) = &self.stage
-        else {
-            return None;
-        };
-        let mut slots = to_slot_runs(&reconciliation.owners);
+        let ReconcileStage::Decided(outcome) = &self.stage else { return None };
+        let mut slots = to_slot_runs(&outcome.reconciliation.owners);
         slots.retain(|run| run.group == group);
         let halt_index = self.inventories.get(&group)?.halt_index;
-        Some(SlotAssignment { epoch: *epoch, round: self.attempt_id, halt_index, slots })
+        Some(SlotAssignment { epoch: outcome.epoch, round: self.attempt_id, halt_index, slots })
     }
 }
 

@@ -96,13 +96,10 @@ impl MasterService {
             && *index <= applied
         {
             if decisions.iter().any(|it| it.index == *index && it.result.is_ok()) {
-                tracing::warn!(
-                    epoch = outcome.epoch + 1,
-                    "the groups are reconciled after a recovery; {}",
-                    outcome.reconciliation.losses
-                );
+                let (epoch, losses) = (outcome.epoch + 1, &outcome.reconciliation.losses);
+                tracing::warn!(epoch, "the groups are reconciled after a recovery; {losses}");
                 for torn in &outcome.torn_transactions {
-                    tracing::warn!(epoch = outcome.epoch + 1, "{torn}");
+                    tracing::warn!(epoch, "{torn}");
                 }
                 reconciler.stage = ReconcileStage::Decided(outcome.clone());
                 leader.reconcile_at = Some(now);
@@ -193,16 +190,13 @@ impl MasterService {
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { RECOVERY_EPOCH_JUMP };
-            propose_slot_assignment(host, now, i, master, reconciler, (&map, skipped), lost_groups);
+            propose_slot_assignment(host, now, i, master, reconciler, skipped, lost_groups);
         }
         if now >= reconciler.next_query_at {
             reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.attempts);
             reconciler.attempts = reconciler.attempts.saturating_add(1);
-            let round = if matches!(reconciler.stage, ReconcileStage::CollectingSlots) {
-                reconciler.attempt_id
-            } else {
-                0
-            };
+            let is_collecting = matches!(reconciler.stage, ReconcileStage::CollectingSlots);
+            let round = if is_collecting { reconciler.attempt_id } else { 0 };
             for &group in &groups {
                 let query = Message::Census { round };
                 movement.send_message(host, now, META, group, Route::All, &query);
@@ -265,9 +259,10 @@ fn propose_slot_assignment(
     i: usize,
     master: &Master,
     reconciler: &mut SlotReconciler,
-    (newest, skipped): (&ShardMap, u64),
+    skipped: u64,
     lost_groups: Vec<GroupId>,
 ) {
+    let newest = newest_map(&host.core, master);
     let epoch =
         reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
     let mut next = master.clone();
@@ -290,10 +285,8 @@ fn propose_slot_assignment(
         torn_slots: to_slot_runs(&reconciliation.losses.partly_applied),
     };
     if let Ok((_, index)) = host.propose_control(now, i, &order) {
-        reconciler.stage = ReconcileStage::Proposed(
-            index,
-            ReconcileOutcome { epoch, reconciliation, torn_transactions },
-        );
+        let outcome = ReconcileOutcome { epoch, reconciliation, torn_transactions };
+        reconciler.stage = ReconcileStage::Proposed(index, outcome);
     }
 }
 

@@ -123,10 +123,9 @@ impl MasterService {
             Message::Inventory(ref answer) => self.handle_inventory(host, movement, now, i, answer),
             // Group leaders may only submit `SetMembers` and `SetLeader`.
             Message::DoneByHand { command }
-                if let Ok(
-                    ref command @ (Command::SetMembers { group, .. }
-                    | Command::SetLeader { group, .. }),
-                ) = decode_command(command) =>
+                if let Ok(ref command) = decode_command(command)
+                    && let Command::SetMembers { group, .. } | Command::SetLeader { group, .. } =
+                        *command =>
             {
                 let command = &encode_command_by(command, self.leader.author_of(now, group));
                 let order = Order::Govern { command };
@@ -149,20 +148,19 @@ impl MasterService {
 
     /// Proposes the shard master's first map, if group 0 is led here and has none yet.
     pub(crate) fn bootstrap_master(&mut self, host: &mut Host, now: Time) {
-        let Some(i) = host.index_of(META).filter(|&i| host.replicas[i].needs_processing) else {
-            return;
-        };
+        let Some(i) = host.index_of(META) else { return };
         let replica = &host.replicas[i];
         let term = replica.raft.term();
-        let wanted = replica.is_trusted_leader() && replica.shard_master.master.is_none();
+        let wanted = replica.needs_processing
+            && replica.is_trusted_leader()
+            && replica.shard_master.master.is_none();
         if !wanted || self.leader.bootstrap_term == Some(term) || host.core.persistence.is_full() {
             return;
         }
         let map = encode_map(&self.bootstrap_map(&host.core));
         // A cluster capped at an older version gets no initial policy. Like any upgraded cluster, it must opt in.
-        let auto_rebalance = self
-            .auto_balance_at_bootstrap
-            .filter(|_| host.core.peers.versions.newest.rules().has_policy());
+        let has_policy = host.core.peers.versions.newest.rules().has_policy();
+        let auto_rebalance = self.auto_balance_at_bootstrap.filter(|_| has_policy);
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
         }
@@ -237,14 +235,13 @@ impl MasterService {
     fn distribute_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time, i: usize) {
         self.leader.resend_at = None;
         let replica = &host.replicas[i];
-        let Some(epoch) = replica.shard_master.epoch().filter(|_| !replica.is_quarantined()) else {
-            return;
-        };
+        let master = replica.shard_master.master.as_ref();
+        let Some(master) = master.filter(|_| !replica.is_quarantined()) else { return };
+        let epoch = master.latest().epoch;
         let nodes = self.leader.nodes_to_sync(now, epoch, &host.core.peers);
         if nodes.is_empty() && self.newest_epoch(&host.core) >= epoch {
             return;
         }
-        let master = host.replicas[i].shard_master.master.as_ref().expect("looked at above");
         let bytes = encode_map(master.latest());
         self.receive_map(host, movement, now, epoch, &bytes);
         for node in nodes {

@@ -184,6 +184,6 @@ fn has_changed_members(info: &GroupInfo) -> bool {
     info.members_epoch > info.born || info.members != info.founders
 }
 
-fn down_nodes(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
+pub(super) fn down_nodes(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
     map.nodes.iter().map(|node| node.id).filter(|&node| !core.is_reachable(node))
 }

@@ -60,12 +60,8 @@ impl TornTransaction {
     }
 
     const fn new(transaction: Transaction) -> Self {
-        Self {
-            transaction,
-            decided_slots: None,
-            prepared_writes: Vec::new(),
-            suspect_slots: BTreeSet::new(),
-        }
+        let suspect_slots = BTreeSet::new();
+        Self { transaction, decided_slots: None, prepared_writes: Vec::new(), suspect_slots }
     }
 
     fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
@@ -87,10 +83,8 @@ impl TornTransaction {
     }
 
     fn prepared_slots(&self) -> BTreeSet<Slot> {
-        let numbers = self
-            .prepared_writes
-            .iter()
-            .flat_map(|(run, _)| run.start().number()..=run.end().number());
+        let runs = self.prepared_writes.iter().map(|(run, _)| run);
+        let numbers = runs.flat_map(|run| run.start().number()..=run.end().number());
         numbers.filter_map(Slot::new).collect()
     }
 
@@ -146,7 +140,7 @@ mod tests {
     }
 
     /// Returns the slots that may lack the writes of a transaction with primary slot 0. Group 1 keeps all slots.
-    fn suspect_slots(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
+    fn suspect_slots(since: u64, group: u32, traces: &[Trace], lost: u16) -> Vec<u16> {
         let transaction =
             Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
@@ -167,10 +161,10 @@ mod tests {
             (2, vec![2], vec![1, 2]),
             (3, vec![], vec![]),
         ] {
-            assert_eq!(suspect_slots(1, (1, &decided), lost), if_decided, "{lost}");
-            assert_eq!(suspect_slots(1, (1, &undecided), lost), if_undecided, "{lost}");
-            assert!(suspect_slots(1, (2, &decided), lost).is_empty(), "that copy is not kept");
+            assert_eq!(suspect_slots(1, 1, &decided, lost), if_decided, "{lost}");
+            assert_eq!(suspect_slots(1, 1, &undecided, lost), if_undecided, "{lost}");
+            assert!(suspect_slots(1, 2, &decided, lost).is_empty(), "that copy is not kept");
         }
-        assert_eq!(suspect_slots(0, (1, &decided), 3), [3], "it has all slots");
+        assert_eq!(suspect_slots(0, 1, &decided, 3), [3], "it has all slots");
     }
 }

@@ -21,12 +21,12 @@ impl MasterLeader {
         operation: &PlacementOperation,
         plan_status: impl FnOnce() -> Option<PlanStatus>,
     ) -> PlacementAnswer {
-        let asked = match operation {
-            PlacementOperation::Query { epoch } => epoch.unwrap_or(master.latest().epoch),
-            _ => master.latest().epoch,
+        let newest = master.latest().epoch;
+        let asked = match *operation {
+            PlacementOperation::Query { epoch: Some(epoch) } => epoch,
+            _ => newest,
         };
         let Some(map) = master.map_at(asked) else {
-            let newest = master.latest().epoch;
             let message =
                 format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
             let remedy = "`sunstar ctl epochs` lists them";
@@ -53,7 +53,7 @@ impl MasterLeader {
         });
         let written_off = self.lost_empty_groups(master.latest());
         let groups = map.groups.iter().map(|info| GroupPlacement {
-            stranded: written_off.contains(&info.id) && asked == master.latest().epoch,
+            stranded: written_off.contains(&info.id) && asked == newest,
             ..self.group_view(&map, info)
         });
         Ok(PlacementView {
@@ -63,7 +63,7 @@ impl MasterLeader {
             groups: groups.collect(),
             history,
             forecast: None,
-            outlook: (asked == master.latest().epoch).then(plan_status).flatten().map(Box::new),
+            outlook: (asked == newest).then(plan_status).flatten().map(Box::new),
             backups: matches!(operation, PlacementOperation::Backups { .. })
                 .then(|| master.catalogue().backups.clone()),
         })

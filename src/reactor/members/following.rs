@@ -283,9 +283,7 @@ fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], lear
     match change_members(host, now, i, &target) {
         Ok(()) => tracing::info!(%group, members = ?voters, "members follow the map"),
         Err(refused) if refused.reason == GroupError::UnderWay => {}
-        Err(refused) => {
-            tracing::debug!(%group, refused.message, "members follow the map later");
-        }
+        Err(refused) => tracing::debug!(%group, refused.message, "members follow the map later"),
     }
 }
 

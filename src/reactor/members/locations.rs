@@ -2,7 +2,7 @@
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_placement::{META, ShardMap};
+use sunstar_placement::META;
 use sunstar_raft::RoleKind;
 
 use super::MembershipChecks;
@@ -141,10 +141,10 @@ fn announce_to_nodes(core: &mut Core, group: GroupId, location: &GroupLocation) 
 }
 
 fn announce_directory(core: &mut Core, node: NodeId) {
-    let (map, here, smp) = (core.map.clone(), core.config.core, core.config.smp);
-    for info in map.all_groups().filter(|info| ShardMap::home_core(info.id, smp) == here) {
-        if let Some(known) = core.directory.find(info.id).filter(|it| it.has_had_leader()).cloned()
-        {
+    let map = core.map.clone();
+    for info in map.all_groups() {
+        let known = core.directory.find(info.id).filter(|_| core.config.is_home_of(info.id));
+        if let Some(known) = known.filter(|it| it.has_had_leader()).cloned() {
             announce_to_node(core, node, info.id, &known);
         }
     }
@@ -164,15 +164,11 @@ fn announce_to_cores(core: &mut Core, group: GroupId, location: &GroupLocation) 
 /// Asks about the groups founded after `epoch`. A leader announces its group once, and nodes that
 /// do not know the group yet ignore that.
 pub(crate) fn query_new_groups(host: &mut Host, epoch: u64) {
-    let (map, config) = (host.core.map.clone(), &host.core.config);
-    let (core, smp) = (config.core, config.smp);
-    let ours = map.all_groups().filter(|info| {
-        info.born > epoch
-            && ShardMap::home_core(info.id, smp) == core
-            && !host.replica_indices.contains_key(&info.id)
-    });
-    for info in ours.collect::<Vec<_>>() {
-        host.core.query_location(info.id);
+    let map = host.core.map.clone();
+    for info in map.all_groups().filter(|info| info.born > epoch) {
+        if host.core.config.is_home_of(info.id) && !host.replica_indices.contains_key(&info.id) {
+            host.core.query_location(info.id);
+        }
     }
 }
 

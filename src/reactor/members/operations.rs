@@ -133,18 +133,16 @@ fn target_configuration(
     operation: &GroupOperation,
 ) -> Result<Configuration, GroupRefusal> {
     let mut target = current.without_staging();
-    let is_learner = |target: &Configuration, node| target.learners.contains(&node);
-    let is_voter = |target: &Configuration, node| target.voters.contains(&node);
     match *operation {
         GroupOperation::Members {}
         | GroupOperation::Transfer { .. }
         | GroupOperation::Replace { .. } => {}
-        GroupOperation::Add { node, .. } if is_voter(&target, node) => {
+        GroupOperation::Add { node, .. } if target.voters.contains(&node) => {
             let message = format!("{node} votes in {group} already");
             return Err(refusal(GroupError::NoChange, message));
         }
         GroupOperation::Add { node, learner: true } => insert_sorted(&mut target.learners, node),
-        GroupOperation::Promote { node } if !is_learner(&target, node) => {
+        GroupOperation::Promote { node } if !target.learners.contains(&node) => {
             let message = format!("{node} is no learner of {group}");
             return Err(refusal(GroupError::NotALearner, message));
         }
@@ -163,8 +161,7 @@ fn target_configuration(
         GroupOperation::Set { ref voters } => target = with_voters(current, voters),
     }
     if target.voters.is_empty() {
-        let message = format!("nobody would vote in {group}");
-        return Err(refusal(GroupError::LastVoter, message));
+        return Err(refusal(GroupError::LastVoter, format!("nobody would vote in {group}")));
     }
     Ok(target)
 }

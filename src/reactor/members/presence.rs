@@ -20,8 +20,7 @@
 //!   that it left, and its snapshot files are gone. Until then it ignores messages, as if it were down.
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_placement::ShardMap;
-use sunstar_raft::{self as raft, HardState, RoleKind};
+use sunstar_raft::{HardState, RoleKind};
 use sunstar_wal::SnapshotPosition;
 use sunstar_wire::peer::{PeerBody, PeerMessage};
 
@@ -69,11 +68,9 @@ impl MembershipChecks {
         message: &PeerMessage<'_>,
     ) -> Option<usize> {
         let (group, term) = (message.group, message.term);
-        let config = &host.core.config;
-        let here = ShardMap::home_core(group, config.smp) == config.core;
         let known = host.core.directory.find(group)?;
-        let stale = term < known.term && !known.configuration.is_member(config.node);
-        if !is_from_leader(message) || !here || stale {
+        let stale = term < known.term && !known.configuration.is_member(host.core.config.node);
+        if !is_from_leader(message) || !host.core.config.is_home_of(group) || stale {
             return None;
         }
         let i = match host.replica_indices.get(&group) {
@@ -87,8 +84,7 @@ impl MembershipChecks {
         host.replicas[i].membership.last_presence_inputs = None;
         host.replicas[i].report_state_index(&host.core, now);
         for node in host.core.peers.up_nodes() {
-            let input = host.core.peers.liveness(node);
-            host.step_raft(now, i, input);
+            host.step_raft(now, i, host.core.peers.liveness(node));
         }
         self.schedule_retirement(now + retire_delay(&host.core));
         Some(i)
@@ -120,9 +116,8 @@ impl MembershipChecks {
             return;
         }
         for i in 0..host.replicas.len() {
-            let Presence::Leaving { last_contact_at } = host.replicas[i].membership.presence else {
-                continue;
-            };
+            let presence = host.replicas[i].membership.presence;
+            let Presence::Leaving { last_contact_at } = presence else { continue };
             let due = last_contact_at + retire_delay(&host.core);
             if due > now {
                 self.schedule_retirement(due);
@@ -202,11 +197,9 @@ fn retire_delay(core: &Core) -> Micros {
 /// Creates the replicas of new groups that have this node as a founding member.
 pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
     let map = host.core.map.clone();
-    let config = &host.core.config;
-    let (node, core, smp) = (config.node, config.core, config.smp);
-    let ours = map
-        .all_groups()
-        .filter(|info| info.founders.contains(&node) && ShardMap::home_core(info.id, smp) == core);
+    let (node, core) = (host.core.config.node, host.core.config.core);
+    let founded = map.all_groups().filter(|info| info.founders.contains(&node));
+    let ours = founded.filter(|info| host.core.config.is_home_of(info.id));
     for info in ours.filter(|info| !host.replica_indices.contains_key(&info.id)).collect::<Vec<_>>()
     {
         let (mut replica, loss) = recovery::founding_replica(now, &host.core.config, info);
@@ -218,8 +211,7 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
         replica.follow_map(&map);
         let i = host.add(replica);
         for node in host.core.peers.up_nodes() {
-            let input: raft::Input = host.core.peers.liveness(node);
-            host.step_raft(now, i, input);
+            host.step_raft(now, i, host.core.peers.liveness(node));
         }
         if is_certain {
             host.touch(i).mark_new_group();

@@ -75,14 +75,12 @@ fn check_replaceable(
         return Err(refusal(GroupError::NodeUp, message));
     }
     if !host.replicas[i].raft.configuration().is_member(node) {
-        let message = format!("{node} does not belong to {group}");
-        return Err(refusal(GroupError::NotAMember, message));
+        return Err(refusal(GroupError::NotAMember, format!("{node} does not belong to {group}")));
     }
     let known = host.core.peers.identity(node).filter(|_| host.core.peers.is_up(node));
     match known {
         Some((old, _)) if old != incarnation => {
-            let message = format!("{node} is up as incarnation {old}");
-            Err(refusal(GroupError::NodeUp, message))
+            Err(refusal(GroupError::NodeUp, format!("{node} is up as incarnation {old}")))
         }
         _ => check_majority_without(&host.core, host.replicas[i].raft.configuration(), node),
     }
@@ -96,12 +94,8 @@ fn check_majority_without(
     members: &Configuration,
     node: NodeId,
 ) -> Result<(), GroupRefusal> {
-    let answers = |&&voter: &&NodeId| {
-        voter == core.config.node
-            || voter != node
-                && core.peers.is_up(voter)
-                && core.peers.trusts_incarnation(members, voter)
-    };
+    let is_trusted = |it| core.peers.is_up(it) && core.peers.trusts_incarnation(members, it);
+    let answers = |&&it: &&NodeId| it == core.config.node || it != node && is_trusted(it);
     let others = members.voters.iter().filter(answers).count();
     if !members.voters.contains(&node) || 2 * others > members.voters.len() {
         return Ok(());

@@ -95,11 +95,11 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let time = replica.log_time(core, now);
     let demand = EvictionGoal { bytes, rank_min: quota.rank_min, keys_max: VICTIMS_MAX };
     let victims = replica.machine.choose_victims(demand, time);
-    let order = (!victims.encoded_keys.is_empty())
-        .then_some(Order::Evict { victims: &victims.encoded_keys });
-    let Some(entry) = order.and_then(|order| host.propose_control(now, i, &order).ok()) else {
+    if victims.encoded_keys.is_empty() {
         return;
-    };
+    }
+    let order = Order::Evict { victims: &victims.encoded_keys };
+    let Ok(entry) = host.propose_control(now, i, &order) else { return };
     let bytes = bytes.saturating_sub(victims.freed_bytes);
     let is_behind = bytes > 0 && victims.is_full;
     host.replicas[i].memory.eviction = GroupEviction {
@@ -232,11 +232,8 @@ impl Replica {
         let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
         if bytes > 0 && may_evict && self.is_trusted_leader() {
             let earlier = self.memory.eviction.quota.unwrap_or(EvictionQuota { bytes: 0, ..quota });
-            self.memory.eviction.quota = Some(EvictionQuota {
-                bytes: earlier.bytes + bytes,
-                size_min: earlier.size_min.min(quota.size_min),
-                ..quota
-            });
+            let (bytes, size_min) = (earlier.bytes + bytes, earlier.size_min.min(quota.size_min));
+            self.memory.eviction.quota = Some(EvictionQuota { bytes, size_min, ..quota });
             pressure.schedule_eviction_check(now);
         }
     }
@@ -269,9 +266,8 @@ impl Replica {
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let (kept, evictable) =
             (self.last_usage.data_bytes - self.last_usage.evictable, pressure.evictable_keys());
-        let bytes_max = pressure
-            .maxmemory
-            .map(|it| it.saturating_add(kept).saturating_sub(core.unevictable_bytes()));
+        let own_share = |it: u64| it.saturating_add(kept).saturating_sub(core.unevictable_bytes());
+        let bytes_max = pressure.maxmemory.map(own_share);
         if self.machine.rules().separates_working_memory() {
             let bound = bytes_max.map(|bytes_max| MaxmemoryLimit {
                 bytes_max,

@@ -45,9 +45,8 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
         }
     }
     let is_over = |poll: &mut EvictionPoll| poll.pending.is_empty() || poll.deadline <= now;
-    if let Some(EvictionPoll { pending, mut reports, .. }) =
-        core.memory.pressure.poll.take_if(is_over)
-    {
+    let finished = core.memory.pressure.poll.take_if(is_over);
+    if let Some(EvictionPoll { pending, mut reports, .. }) = finished {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
         reports.extend(silent.map(Replica::fallback_eviction_report));
         core.send_to(now, BALANCER_CORE, MemoryBody::EvictionReports(reports));
@@ -64,13 +63,11 @@ pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
 impl Core {
     /// On core 0: returns when the next poll for eviction candidates starts, if one is needed.
     pub(super) fn next_eviction_poll_at(&self) -> Option<Time> {
-        let pressure = &self.memory.pressure;
-        let is_idle =
-            self.config.core == BALANCER_CORE && pressure.node_eviction_poll.pending_cores == 0;
+        let poll = &self.memory.pressure.node_eviction_poll;
+        let is_idle = self.config.core == BALANCER_CORE && poll.pending_cores == 0;
         let has_excess =
             || self.node_evictable_bytes() > 0 && self.node_data_bytes() > self.data_limit();
-        (is_idle && (pressure.node_eviction_poll.shortfall.is_some() || has_excess()))
-            .then_some(pressure.node_eviction_poll.next_poll_at)
+        (is_idle && (poll.shortfall.is_some() || has_excess())).then_some(poll.next_poll_at)
     }
 
     fn maybe_start_eviction_poll(&mut self, now: Time) {
@@ -122,9 +119,7 @@ impl Core {
     /// Records a leader's answer to the eviction poll with ID `number`.
     pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: EvictionReport) {
         let pressure = &mut self.memory.pressure;
-        let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else {
-            return;
-        };
+        let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else { return };
         if let Some(at) = poll.pending.iter().position(|&group| group == report.group) {
             poll.pending.swap_remove(at);
             poll.reports.push(report);
@@ -175,17 +170,11 @@ impl Replica {
         if !self.is_trusted_leader() {
             return;
         }
-        let EvictionReport {
-            size,
-            unconfirmed,
-            evictable_bytes: evictable,
-            in_use_bytes,
-            sample,
-            ..
-        } = self.eviction_report(core, now);
-        let words = sample.into_iter().flat_map(<[u64; 2]>::from);
+        let own = self.eviction_report(core, now);
+        let words = own.sample.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
-        let (data, unsure, spared) = (size, unconfirmed, in_use_bytes);
+        let (data, unsure) = (own.size, own.unconfirmed);
+        let (evictable, spared) = (own.evictable_bytes, own.in_use_bytes);
         let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
         self.send_memory_message(core, now, node, report);
     }
@@ -200,10 +189,8 @@ impl Replica {
             let count =
                 SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable_bytes().max(1));
             let count = usize::try_from(count.min(SAMPLED_KEYS)).expect("they are few");
-            (
-                scale_samples(self.machine.sample_eviction_ranks(count, time), evictable),
-                now + POLL_INTERVAL,
-            )
+            let ranks = self.machine.sample_eviction_ranks(count, time);
+            (scale_samples(ranks, evictable), now + POLL_INTERVAL)
         });
         EvictionReport {
             group: self.group,

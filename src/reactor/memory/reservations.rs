@@ -220,9 +220,8 @@ impl Replica {
         let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
         let is_reachable =
             |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
-        for gone in
-            by_node.extract_if(.., |it| it.request.fence.is_none() && !is_reachable(it.node))
-        {
+        let is_gone = |it: &mut Reservation| it.request.fence.is_none() && !is_reachable(it.node);
+        for gone in by_node.extract_if(.., is_gone) {
             let until = ReservationEnd::Time(now + core.config.heartbeat_interval);
             expiring.push(ExpiringReservation { bytes: gone.bytes, until });
         }

@@ -295,10 +295,8 @@ impl Replica {
             let min_size = bytes.max(size + REQUEST_BYTES_MIN);
             // Keep the largest memory requirement, so that a small deferred command does not cancel a large one's
             // reservation.
-            let earlier = reserver
-                .oom_size
-                .filter(|_| reserver.memory_refusal.is_none())
-                .map_or(0, |it| it.0);
+            let unrefused = reserver.oom_size.filter(|_| reserver.memory_refusal.is_none());
+            let earlier = unrefused.map_or(0, |it| it.0);
             if min_size >= earlier {
                 reserver.is_needed_size_known = is_size_known;
             }
@@ -331,13 +329,11 @@ impl Replica {
             reserver.offers.exclude_silent(now, timeout);
             reserver.maybe_finish_request(MemoryRefusal { refused_at: now, other_states_bytes });
         }
-        if reserver.awaits_members
-            && now.since(reserver.asked_at).0 >= timeout.0 / RESENDS_PER_TIMEOUT
-        {
+        let is_resend_due = now.since(reserver.asked_at).0 >= timeout.0 / RESENDS_PER_TIMEOUT;
+        if reserver.awaits_members && is_resend_due {
             reserver.asked_at = now;
-            let (request, awaited) =
-                (reserver.request, reserver.offers.pending_members(reserver.request.number));
-            for node in awaited.collect::<Vec<_>>() {
+            let request = reserver.request;
+            for node in reserver.offers.pending_members(request.number).collect::<Vec<_>>() {
                 self.send_memory_message(core, now, node, MemoryMessage::Ask(request));
             }
         } else if reserver.expire_needed_size(now, size) {
@@ -351,9 +347,8 @@ impl Replica {
         let reserver = self.reserver_mut();
         let resend = now + Micros(core.config.election_timeout.0.div_ceil(RESENDS_PER_TIMEOUT));
         let need_ends = reserver.oom_size.map(|(_, until)| until).filter(|&until| until > now);
-        if let Some(at) =
-            reserver.awaits_members.then_some(resend).into_iter().chain(need_ends).min()
-        {
+        let resend = reserver.awaits_members.then_some(resend);
+        if let Some(at) = resend.into_iter().chain(need_ends).min() {
             self.memory.schedule_check(&mut core.memory, self.group, at);
         }
     }
@@ -381,9 +376,8 @@ impl Replica {
         import_bytes: u64,
         shortfall: Option<(u64, u64)>,
     ) {
-        if let Some(reserver) =
-            self.memory.reserver.as_deref_mut().filter(|it| it.import_bytes != import_bytes)
-        {
+        let reserver = self.memory.reserver.as_deref_mut();
+        if let Some(reserver) = reserver.filter(|it| it.import_bytes != import_bytes) {
             reserver.import_bytes = import_bytes;
             reserver.apply_offers();
         }
@@ -392,20 +386,16 @@ impl Replica {
         }
         let has_new_members = self.sync_request_members(core);
         let (capacity, usual) = (self.slot_capacity(), self.memory_headroom(core));
-        let shortfall = shortfall.filter(|&(_, all)| all > capacity);
+        let deficit = shortfall.filter(|&(_, all)| all > capacity);
         let reserver = self.reserver_mut();
         reserver.import_bytes = import_bytes;
         let may_ask = !reserver.is_partly_granted || now.since(reserver.asked_at) >= REFUSAL_TTL;
-        let is_low = shortfall.is_some() || capacity < usual / 2;
+        let is_low = deficit.is_some() || capacity < usual / 2;
         if has_new_members || is_low && may_ask && !reserver.awaits_members {
             let headroom =
                 if reserver.config_index.is_some() { usual + reserver.headroom } else { 0 };
-            let imports = usual + import_bytes + shortfall.map_or(0, |(_, all)| all);
-            self.request_memory(
-                core,
-                now,
-                ReservationSize { headroom, imports, deficit: shortfall },
-            );
+            let imports = usual + import_bytes + deficit.map_or(0, |(_, all)| all);
+            self.request_memory(core, now, ReservationSize { headroom, imports, deficit });
         }
     }
 

@@ -58,11 +58,8 @@ impl Core {
 
     /// Whether some request on the node waits for more memory than is free.
     pub(super) fn is_memory_contended(&self) -> bool {
-        if self.is_only_core() {
-            self.memory.share.demand.needed > 0
-        } else {
-            self.budget().is_contended
-        }
+        let has_demand = self.memory.share.demand.needed > 0;
+        if self.is_only_core() { has_demand } else { self.budget().is_contended }
     }
 
     /// Whether writes that need memory are rejected: the node exceeds its limit, has less free than the last rejected
@@ -200,9 +197,8 @@ impl Core {
     }
 
     fn handle_usage_report(&mut self, now: Time, from: CoreId, stats: CoreMemoryReport) {
-        let Some(reports) = self.memory.share.balancer.record_report(now, from, stats) else {
-            return;
-        };
+        let balancer = &mut self.memory.share.balancer;
+        let Some(reports) = balancer.record_report(now, from, stats) else { return };
         let shares =
             divide_memory(&reports, self.config.memory_max, self.config.overcommit_bytes_max());
         for (share, core) in shares.into_iter().zip((0..).map(CoreId)) {

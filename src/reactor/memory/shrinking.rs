@@ -21,9 +21,8 @@ impl Replica {
     #[inline]
     pub(super) fn track_peak_size(&mut self, core: &mut Core) {
         self.memory.peak_bytes = self.memory.peak_bytes.max(self.last_usage.state);
-        if self.memory.peak_bytes - self.last_usage.state > SHRINK_BYTES_MIN
-            && self.has_shrunk(core)
-        {
+        let freed_bytes = self.memory.peak_bytes - self.last_usage.state;
+        if freed_bytes > SHRINK_BYTES_MIN && self.has_shrunk(core) {
             core.memory.shrunk_groups.insert(self.group);
         }
     }

@@ -169,16 +169,13 @@ impl Replica {
             MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
             MemoryMessage::Survey { number } => self.answer_poll(core, now, from, number),
             MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
-                let (group, sample) = (self.group, decode_eviction_ranks(ranks));
-                let (size, unconfirmed) = (data, unsure);
-                let (evictable_bytes, in_use_bytes) = (evictable, spared);
                 let report = EvictionReport {
-                    group,
-                    size,
-                    unconfirmed,
-                    evictable_bytes,
-                    in_use_bytes,
-                    sample,
+                    group: self.group,
+                    size: data,
+                    unconfirmed: unsure,
+                    evictable_bytes: evictable,
+                    in_use_bytes: spared,
+                    sample: decode_eviction_ranks(ranks),
                 };
                 core.handle_leader_report(now, number, report);
             }

@@ -148,9 +148,8 @@ pub(super) fn update_lanes(host: &mut Host, merger: &mut Merger, readers: &mut R
                 (EntryRequest::Entries(request), false);
             send_to_lane(host, lane, ToLane::Subscribe { request, next_index });
         }
-        if std::mem::replace(&mut reader.is_apply_backlogged, merger.is_apply_backlogged)
-            != merger.is_apply_backlogged
-        {
+        if reader.is_apply_backlogged != merger.is_apply_backlogged {
+            reader.is_apply_backlogged = merger.is_apply_backlogged;
             send_to_lane(host, lane, ToLane::Backpressure(merger.is_apply_backlogged));
         }
         let point = match &merger.snapshot_positions {

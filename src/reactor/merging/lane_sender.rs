@@ -74,9 +74,7 @@ fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes
 }
 
 pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
-    let Some(i) = host.index_of(lane) else {
-        return fail_for_absent_lane(host, now, lane, body);
-    };
+    let Some(i) = host.index_of(lane) else { return fail_for_absent_lane(host, now, lane, body) };
     if let ToLane::Commands(_, time) = body {
         host.replicas[i].time.advance_log_time(now, time);
     }

@@ -68,9 +68,8 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
         }
         for base in std::mem::take(&mut host.merge_queues.groups_to_merge) {
             let mut readers = host.merge_queues.lane_readers.remove(&base).unwrap_or_default();
-            if let Some(i) =
-                host.index_of(base).filter(|&i| host.replicas[i].lanes.merger.is_some())
-            {
+            let has_merger = |&i: &usize| host.replicas[i].lanes.merger.is_some();
+            if let Some(i) = host.index_of(base).filter(has_merger) {
                 touched |= merge_group(host, now, i, &mut readers);
                 host.update_usage(i);
             } else {

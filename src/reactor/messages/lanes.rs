@@ -136,10 +136,8 @@ impl<P> FromLane<P> {
 impl FromLane<Bytes> {
     /// Prepares the message for sending from core `from` to core `to`: copies payloads and translates origins.
     pub(crate) fn into_remote(self, from: CoreId, to: CoreId) -> FromLane {
-        self.map_payloads(
-            |payload| AlignedBuf::copy_of(&payload),
-            |waiting| translate_origins(waiting, from, to),
-        )
+        let copy = |payload: Bytes| AlignedBuf::copy_of(&payload);
+        self.map_payloads(copy, |waiting| translate_origins(waiting, from, to))
     }
 }
 

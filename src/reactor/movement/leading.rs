@@ -37,9 +37,8 @@ impl Replica {
 
     /// Whether the leader needs to run a slot migration step.
     pub(super) fn needs_migration_step(&self, newest: u64, in_force: ClusterVersion) -> bool {
-        if !self.leads_slot_moves()
-            || !(self.has_pending_moves(newest) || self.has_halted_moves(in_force))
-        {
+        let has_work = || self.has_pending_moves(newest) || self.has_halted_moves(in_force);
+        if !self.leads_slot_moves() || !has_work() {
             return self.moves.term.is_some();
         }
         self.moves.term != Some(self.raft.term())

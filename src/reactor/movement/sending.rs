@@ -49,9 +49,7 @@ impl SlotMover {
         let leader =
             known_leader(host, group).filter(|leader| ![node, origin.node].contains(leader));
         let may_relay = || sent < HOPS_MAX && !is_planted(PlantedBug::NothingPassedOn);
-        let Some(leader) = leader.filter(|_| may_relay()) else {
-            return;
-        };
+        let Some(leader) = leader.filter(|_| may_relay()) else { return };
         let to = if host.core.peers.is_up(leader) {
             vec![leader]
         } else if sent + 1 < HOPS_MAX {
@@ -83,17 +81,15 @@ impl SlotMover {
             let message = CoreMessage::SlotMigration { group, bytes: frame };
             return host.core.mesh_sends.push(CoreSend { to: home_core, message });
         }
-        let is_up = host.core.peers.is_up(leader);
+        let is_up = |node| host.core.peers.is_up(node);
         let to = match (route, self.paths.last_hop(now, group)) {
-            (Route::Via(node), _) | (Route::LastKnown, Some(node))
-                if host.core.peers.is_up(node) =>
-            {
+            (Route::Via(node), _) | (Route::LastKnown, Some(node)) if is_up(node) => {
                 vec![node]
             }
-            (Route::LastKnown, _) if is_up => vec![leader],
+            (Route::LastKnown, _) if is_up(leader) => vec![leader],
             _ => {
                 let mut all = self.choose_relays(&host.core, group, &[leader], frame.len());
-                all.extend(is_up.then_some(leader));
+                all.extend(is_up(leader).then_some(leader));
                 all
             }
         };

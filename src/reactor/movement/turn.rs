@@ -106,13 +106,11 @@ impl SlotMover {
 
     /// Schedules a migration step, or the freeing of dropped slots, if the replica at `i` needs either.
     pub(crate) fn schedule_work(&mut self, host: &mut Host, i: usize) {
-        let replica = &host.replicas[i];
+        let (replica, core) = (&host.replicas[i], &host.core);
         let term = replica.raft.term();
         if replica.leads_slot_moves() && replica.moves.reported_term != term {
             self.schedule_report(host, i);
-        } else if replica
-            .needs_migration_step(host.core.migration_map().epoch, host.core.cluster_version())
-        {
+        } else if replica.needs_migration_step(core.migration_map().epoch, core.cluster_version()) {
             self.ready_replicas.insert(i);
         }
         let machine = &host.replicas[i].machine;
@@ -125,9 +123,8 @@ impl SlotMover {
     #[inline]
     pub(crate) fn wake_on_capacity(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        if replica.take_capacity_grew_flag()
-            && replica.moves.importer.capacity_shortfall().is_some()
-        {
+        let has_grown = replica.take_capacity_grew_flag();
+        if has_grown && replica.moves.importer.capacity_shortfall().is_some() {
             self.ready_replicas.insert(i);
         }
     }
@@ -210,11 +207,8 @@ impl SlotMover {
         let mut import_budget =
             ImportBudget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
         for &i in &self.reserving_replicas {
-            host.replicas[i]
-                .moves
-                .importer
-                .reservations()
-                .for_each(|it| import_budget.deduct_log(it));
+            let importer = &host.replicas[i].moves.importer;
+            importer.reservations().for_each(|it| import_budget.deduct_log(it));
         }
         MoveResources {
             import_budget,

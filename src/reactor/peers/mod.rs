@@ -229,10 +229,9 @@ impl Peers {
     ) -> bool {
         self.sent_map |=
             self.is_relay_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
-        self.batch_for_group(to, group).is_some_and(|outgoing| {
-            outgoing.builder.push(group, term, body);
-            true
-        })
+        let Some(outgoing) = self.batch_for_group(to, group) else { return false };
+        outgoing.builder.push(group, term, body);
+        true
     }
 
     /// Ends the frame of the messages just queued for `group`, so that the receiver need not wait for later ones.

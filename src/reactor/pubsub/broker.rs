@@ -119,12 +119,8 @@ impl Broker {
     ) {
         let core = self.core;
         let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
-        self.fan_out(
-            now,
-            ticket.map(FanOutRequester::Ticket),
-            self.local_destinations(&batch).chain(peers),
-            batch,
-        );
+        let endpoints = self.local_destinations(&batch).chain(peers);
+        self.fan_out(now, ticket.map(FanOutRequester::Ticket), endpoints, batch);
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
@@ -142,12 +138,8 @@ impl Broker {
                 }
             }
             (Packet::Batch(id, batch), _) => {
-                self.fan_out(
-                    now,
-                    Some(FanOutRequester::Broker(from, id)),
-                    [Endpoint::Gateway],
-                    batch,
-                );
+                let requester = FanOutRequester::Broker(from, id);
+                self.fan_out(now, Some(requester), [Endpoint::Gateway], batch);
             }
             (Packet::Ack(id, _), _) if id.run_id != self.run_id => {}
             (Packet::Ack(id, answers), Endpoint::Peer(peer)) => {
@@ -180,13 +172,10 @@ impl Broker {
             if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_overdue(now)) {
                 released.append(&mut stream.mark_stalled(now));
             }
+            let mut start = |size| stream.start_batch(now, self.last_id, size, self.notifications);
             let sent = match remote {
-                None => {
-                    stream.start_batch(now, self.last_id, LOCAL_WINDOW_BYTES, self.notifications)
-                }
-                Some(NodeStatus::Up) => stream
-                    .start_batch(now, self.last_id, REMOTE_WINDOW_BYTES, self.notifications)
-                    .or_else(|| stream.resend(now)),
+                None => start(LOCAL_WINDOW_BYTES),
+                Some(NodeStatus::Up) => start(REMOTE_WINDOW_BYTES).or_else(|| stream.resend(now)),
                 Some(NodeStatus::Down) => None,
                 Some(NodeStatus::Removed) => return false,
             };

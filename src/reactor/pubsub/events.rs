@@ -47,9 +47,8 @@ impl KeyEventPublisher {
         *applied_term = term.or(*applied_term);
         let classes =
             if setting.has_class(b'K') || setting.has_class(b'E') { setting.classes } else { 0 };
-        machine.set_notification_classes(
-            (led_term.is_some() && led_term == applied_term).then_some(classes),
-        );
+        let is_own_term = led_term.is_some() && led_term == applied_term;
+        machine.set_notification_classes(is_own_term.then_some(classes));
     }
 }
 
@@ -88,9 +87,8 @@ fn push_event(event: &PubSubEvent, setting: &KeyspaceEventsConfig, batch: &mut B
     match event {
         PubSubEvent::Keyspace { name, database, key } => {
             let (name, key) = (name.as_bytes(), &key[..]);
-            for (letter, prefix, subject, message) in
-                [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)]
-            {
+            let forms = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
+            for (letter, prefix, subject, message) in forms {
                 if setting.has_class(letter) {
                     let channel =
                         [format!("__{prefix}@{database}__:").as_bytes(), subject].concat();

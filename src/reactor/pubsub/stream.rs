@@ -120,10 +120,9 @@ impl SendQueue {
             (combined_batches, partial_bytes_sent) =
                 (1, queued.push_chunk(self.acked_bytes, size, &mut batch));
         } else {
-            while let Some(queued) = self
-                .queue
-                .get(combined_batches)
-                .filter(|it| batch.size() < size && !it.has_long_message())
+            while let Some(queued) = self.queue.get(combined_batches)
+                && batch.size() < size
+                && !queued.has_long_message()
             {
                 batch.append(&queued.batch);
                 combined_batches += 1;
@@ -184,11 +183,9 @@ impl SendQueue {
         if !std::mem::replace(&mut self.is_stalled, true) {
             jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job.take()));
         }
-        while self.drop_oldest(|queued| now.since(queued.submitted_at) >= UNREACHABLE_QUEUE_TTL) {}
-        self.in_flight.take_if(|in_flight| {
-            in_flight.combined_batches == 0
-                && now.since(in_flight.started_at) >= UNREACHABLE_QUEUE_TTL
-        });
+        let has_expired = |since| now.since(since) >= UNREACHABLE_QUEUE_TTL;
+        while self.drop_oldest(|queued| has_expired(queued.submitted_at)) {}
+        self.in_flight.take_if(|it| it.combined_batches == 0 && has_expired(it.started_at));
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
         }

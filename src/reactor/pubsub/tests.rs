@@ -79,9 +79,8 @@ impl Network {
                         self.partition.filter(|_| node.0 == 3).unwrap_or(NodeStatus::Up)
                     });
                     sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
-                    self.receiver_counts.extend(
-                        broker.gateway_results.drain(..).map(|it| it.1.unwrap()[0].match_count),
-                    );
+                    let results = broker.gateway_results.drain(..);
+                    self.receiver_counts.extend(results.map(|it| it.1.unwrap()[0].match_count));
                 }
             }
             for (from, to, packet) in sent {

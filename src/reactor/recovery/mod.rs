@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Machine;
-use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo};
 use sunstar_raft::{Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored};
 use sunstar_wal::{self as wal, RecoveredGroup};
 
@@ -167,21 +167,17 @@ fn hosted_groups<'a>(
     lost_any: bool,
 ) -> Vec<&'a GroupInfo> {
     let ours = |info: &&GroupInfo| {
-        let is_home_core = ShardMap::home_core(info.id, config.smp) == config.core;
         let known = snapshots.contains_key(&info.id) || logs.contains_key(&info.id);
-        is_home_core && (known || lost_any || info.founders.contains(&config.node))
+        config.is_home_of(info.id) && (known || lost_any || info.founders.contains(&config.node))
     };
     config.shard_map.all_groups().filter(ours).collect()
 }
 
 /// Returns this core's groups in which the map lists this node as a member, but not as a founding member.
 fn groups_joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
-    let ours = |info: &&GroupInfo| {
-        ShardMap::home_core(info.id, config.smp) == config.core
-            && info.members.contains(&config.node)
-            && !info.founders.contains(&config.node)
-    };
-    config.shard_map.all_groups().filter(ours).map(|info| info.id)
+    let ours = config.shard_map.all_groups().filter(|info| config.is_home_of(info.id));
+    let joined = ours.filter(|info| info.members.contains(&config.node));
+    joined.filter(|info| !info.founders.contains(&config.node)).map(|info| info.id)
 }
 
 /// Whether the disk holds a replica of the group, and not just the term and vote of one that has
@@ -259,8 +255,7 @@ pub(crate) fn placeholder_replica(
 ) -> Replica {
     let mut raft_config = raft_config(config, group, None);
     raft_config.seed ^= salt << 40;
-    let (stored, run_id) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
-    let raft = start_raft(now, raft_config, stored, run_id);
+    let raft = start_raft(now, raft_config, Stored { hard_state, doubt, ..Stored::default() });
     let mut replica = Replica::new(group, raft, initial_state(group));
     replica.membership.presence = Presence::Absent;
     replica
@@ -294,9 +289,7 @@ fn restore_replica(
     doubt: Option<Doubt>,
 ) -> Result<Replica, RecoverError> {
     let (meta, machine, lane_positions) = match snapshot {
-        Some(SnapshotContents { meta, machine, lane_positions, .. }) => {
-            (meta, machine, lane_positions)
-        }
+        Some(loaded) => (loaded.meta, loaded.machine, loaded.lane_positions),
         None => (initial_snapshot_meta(info, &log), initial_state(info.id), None),
     };
     let hard_state = hard_state_of(&log);
@@ -308,8 +301,7 @@ fn restore_replica(
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
-    let run_id = raft_config.seed;
-    let mut raft = start_raft(now, raft_config, stored, run_id);
+    let mut raft = start_raft(now, raft_config, stored);
     if let Some(first_unloaded_index) = first_unloaded_index {
         raft.leave_on_disk(first_unloaded_index, &payload_lengths);
     }
@@ -356,7 +348,8 @@ fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta
     SnapshotMeta { configuration, ..Default::default() }
 }
 
-fn start_raft(now: Time, config: RaftConfig, stored: Stored, run_id: u64) -> Raft {
+fn start_raft(now: Time, config: RaftConfig, stored: Stored) -> Raft {
+    let run_id = config.seed;
     let mut raft = Raft::with_life(now, config, stored, run_id);
     raft.ask_quorum_first(READ_FALLBACK_AFTER);
     raft

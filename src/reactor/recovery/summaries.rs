@@ -54,9 +54,8 @@ impl RecoveredEntries {
 
 fn summarize_payload(record: &mut EntryRecord) {
     let length = record.payload.len();
-    if record.kind != convert::entry_kind_number(EntryKind::Command)
-        || length <= WHOLE_PAYLOAD_BYTES_MAX
-    {
+    let is_command = record.kind == convert::entry_kind_number(EntryKind::Command);
+    if !is_command || length <= WHOLE_PAYLOAD_BYTES_MAX {
         return;
     }
     let mut bytes = Vec::new();

@@ -120,11 +120,8 @@ impl Replica {
         self.divergence.unreported_hash_index = None;
         if self.divergence.quarantine.take().is_some() {
             self.raft.bar(false);
-            tracing::warn!(
-                group = %self.group,
-                index = %self.applied_index(),
-                "the state of this replica is the leader's again: it serves"
-            );
+            let (group, index) = (self.group, self.applied_index());
+            tracing::warn!(%group, %index, "the state of this replica is the leader's again: it serves");
         }
     }
 

@@ -99,10 +99,9 @@ impl Replica {
             };
             core.long_commands.may_resume(self.group, call_work > heavy)
         };
-        let Some(work) = self.requests.suspension.suspended_task.take_if(may_resume) else {
-            return;
-        };
-        self.requests.suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
+        let suspension = &mut self.requests.suspension;
+        let Some(work) = suspension.suspended_task.take_if(may_resume) else { return };
+        suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
         match *work {
             SuspendedWork::Entry { entry, waiters, continuation: rest } => {
                 let context = self.reply_context(core);

@@ -43,10 +43,8 @@ impl Replica {
 
     /// The index that the state will reach once all entries known here are applied.
     pub(crate) fn last_known_index(&self) -> Index {
-        self.lanes.merger.as_ref().map_or_else(
-            || self.raft.last_index(),
-            |merger| merger.merge.index().plus(merger.merge.waiting() as u64),
-        )
+        let Some(merger) = &self.lanes.merger else { return self.raft.last_index() };
+        merger.merge.index().plus(merger.merge.waiting() as u64)
     }
 
     /// How many entries are known here that are not applied, those of other lanes included.

@@ -56,8 +56,7 @@ impl Replica {
 
     /// Whether the replica must serve nothing, because after a forced recovery another group may own its slots.
     pub(crate) fn is_fenced_by_recovery(&self, core: &Core) -> bool {
-        self.slots.is_fenced_by_recovery()
-            || self.must_repeat_recovery(core.peers.versions.in_force)
+        self.slots.is_fenced_by_recovery() || self.must_repeat_recovery(core.cluster_version())
     }
 
     /// Whether `Recovered` must be logged again, because the group was force-recovered under a version without slot

@@ -8,8 +8,8 @@ use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::answers::ReplyContext;
 use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
+use crate::state::clients::answers::{ReplyContext, SlotLocator};
 use crate::state::clients::reads::ReadRound;
 use crate::state::clients::suspension::SuspendedWork;
 
@@ -133,7 +133,8 @@ impl Replica {
             self.machine.divide_read_memory(owners);
         }
         let (context, replies) = (self.reply_context(core), &mut core.outbox.replies);
-        let (machine, locator) = (&mut self.machine, (&self.slots, &*core.map));
+        let (machine, locator) =
+            (&mut self.machine, SlotLocator { slots: &self.slots, map: &core.map });
         let executor = &mut core.outbox.executor;
         match executor.read(machine, locator, time, (&mut round, rest), context, replies) {
             RoundProgress::Complete => return true,

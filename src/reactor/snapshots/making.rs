@@ -2,7 +2,6 @@
 
 use sunstar_base::{GroupId, Time};
 use sunstar_kv::Machine;
-use sunstar_merge::Cut;
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 use sunstar_wal as wal;
 
@@ -31,7 +30,10 @@ pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     host.core.persistence.free_for_snapshot(job.stream.retained_bytes_max());
     if let Some(i) = host.index_of(job.group) {
         host.touch(i);
-        host.core.abort_snapshot_write(job, &mut host.replicas[i]);
+        // A snapshot that came from a leader also fails its transfer.
+        if let WritePurpose::Install(install) = job.purpose {
+            host.core.discard_received(*install, &mut host.replicas[i]);
+        }
     }
 }
 
@@ -44,30 +46,22 @@ impl Core {
         install: PendingInstall,
         effects: &mut Effects,
     ) {
-        let (identity, position) = (self.config.identity(), (meta, install.lane_positions.clone()));
-        let stream = SnapshotStream::from_machine(identity, group, &install.machine, position);
+        let (identity, cut) = (self.config.identity(), install.lane_positions.clone());
+        let stream = SnapshotStream::from_machine(identity, group, &install.machine, meta, cut);
         self.start_snapshot_write(group, WritePurpose::Install(Box::new(install)), stream, effects);
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
     pub(crate) fn start_compaction(&mut self, replica: &mut Replica, effects: &mut Effects) {
         replica.durable.replay_instructions = 0;
-        let position = if replica.lanes.is_stateless() {
+        let (meta, cut) = if replica.lanes.is_stateless() {
             (replica.compact_limit().expect("a lane is covered only up to its state").clone(), None)
         } else {
             replica.snapshot_position(&self.map)
         };
-        let stream = self.snapshot_of(replica, position);
-        self.start_snapshot_write(replica.group, WritePurpose::Compaction, stream, effects);
-    }
-
-    /// Returns a stream of a replica's current state, labelled with the log position `place`.
-    pub(super) fn snapshot_of(
-        &self,
-        replica: &Replica,
-        place: (SnapshotMeta, Option<Cut>),
-    ) -> SnapshotStream {
-        SnapshotStream::from_machine(self.config.identity(), replica.group, &replica.machine, place)
+        let (identity, group) = (self.config.identity(), replica.group);
+        let stream = SnapshotStream::from_machine(identity, group, &replica.machine, meta, cut);
+        self.start_snapshot_write(group, WritePurpose::Compaction, stream, effects);
     }
 
     fn start_snapshot_write(
@@ -84,13 +78,6 @@ impl Core {
         self.snapshots.write_job = Some(job);
         self.snapshots.is_chunk_due = true;
         self.snapshots.write_due_chunk(effects);
-    }
-
-    /// Drops a snapshot whose write failed on a full disk. If it came from a leader, also fails its transfer.
-    fn abort_snapshot_write(&mut self, job: WriteJob, replica: &mut Replica) {
-        if let WritePurpose::Install(install) = job.purpose {
-            self.discard_received(*install, replica);
-        }
     }
 
     /// Frees a received state without installing it, and fails its transfer.

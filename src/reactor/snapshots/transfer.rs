@@ -26,7 +26,7 @@ use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress};
 use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
-use crate::state::snapshots::stream::CHUNK_BYTES;
+use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotStream};
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
@@ -58,15 +58,16 @@ impl Replica {
             self.step(now, raft::Input::SnapshotFailed { to });
             return;
         }
-        let position = if self.lanes.is_stateless() {
+        let (meta, cut) = if self.lanes.is_stateless() {
             // A secondary lane's snapshot is only a log position, which the follower's state machine must reach first.
             // So send the earliest possible one.
             (self.raft.place_for(to), None)
         } else {
             self.snapshot_position(&core.map)
         };
-        core.retention.retain_for_follower(self.group, to, position.0.index);
-        let stream = core.snapshot_of(self, position);
+        core.retention.retain_for_follower(self.group, to, meta.index);
+        let identity = core.config.identity();
+        let stream = SnapshotStream::from_machine(identity, self.group, &self.machine, meta, cut);
         let (transfer, term) = (core.next_id(), self.raft.term());
         let timeout = core.config.election_timeout;
         core.snapshots.outgoing.start(now, (self.group, to), transfer, term, stream, timeout);
@@ -149,11 +150,8 @@ impl Replica {
         let received = core.usage.incoming_snapshot + core.other_cores_received_bytes();
         let exceeds_limit =
             core.node_usage() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
-        if exceeds_limit
-            && self.machine.key_count() > 0
-            && !self.is_leader()
-            && !self.machine.is_suspended()
-        {
+        let may_discard = !self.is_leader() && !self.machine.is_suspended();
+        if exceeds_limit && self.machine.key_count() > 0 && may_discard {
             if !self.is_quarantined() {
                 self.quarantine_for_gap(core, now);
             }
@@ -199,11 +197,9 @@ impl Replica {
 
     /// Whether `sender` has begun a later transfer since this one.
     fn is_stale_transfer(&self, sender: TransferId) -> bool {
-        let Some(newest) = self.download.receiver.as_ref().map(|it| it.sender) else {
-            return false;
-        };
-        (newest.node, newest.term) == (sender.node, sender.term)
-            && newest.transfer > sender.transfer
+        let Some(receiver) = &self.download.receiver else { return false };
+        let TransferId { node, term, transfer } = receiver.sender;
+        (node, term) == (sender.node, sender.term) && transfer > sender.transfer
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.

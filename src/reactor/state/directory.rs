@@ -101,12 +101,9 @@ mod tests {
     const GROUP: GroupId = GroupId(1);
 
     fn location(index: u64, voter: u64, term: u64, leader: u64) -> GroupLocation {
-        GroupLocation {
-            committed: (Term(2), Index(index)),
-            configuration: Configuration::new([NodeId(voter)]),
-            term: Term(term),
-            leader: NodeId(leader),
-        }
+        let committed = (Term(2), Index(index));
+        let configuration = Configuration::new([NodeId(voter)]);
+        GroupLocation { committed, configuration, term: Term(term), leader: NodeId(leader) }
     }
 
     #[test]

@@ -17,9 +17,8 @@ pub fn needed_replicas<'a>(
     mut replicas: Vec<&'a GroupStatus>,
     is_up: &dyn Fn(NodeId) -> bool,
 ) -> Vec<&'a GroupStatus> {
-    if replicas.iter().all(|it| it.leader.is_some())
-        || is_planted(PlantedBug::IdleGroupBlocksReadiness)
-    {
+    let all_have_leaders = replicas.iter().all(|it| it.leader.is_some());
+    if all_have_leaders || is_planted(PlantedBug::IdleGroupBlocksReadiness) {
         return replicas;
     }
     let owners = map.owning_groups();

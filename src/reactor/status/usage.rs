@@ -155,9 +155,8 @@ impl UsageTracker {
             bytes.inspect(|&bytes| it.amount = bytes).is_some()
         });
         for (slot, machine) in slots.filter_map(|slot| Some((slot, leader_machine(host, slot)?))) {
-            for (database, key, amount) in
-                machine.sample_keys(slot, self.report_count, KEYS_SAMPLED_PER_SLOT)
-            {
+            let sample = machine.sample_keys(slot, self.report_count, KEYS_SAMPLED_PER_SLOT);
+            for (database, key, amount) in sample {
                 let (found, database) = (&mut self.largest_keys, Some(database));
                 let is_large =
                     found.len() < LARGEST_KEYS_MAX || found.iter().any(|it| it.amount < amount);

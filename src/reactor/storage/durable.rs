@@ -34,9 +34,8 @@ pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<Deferre
 
 /// Drops the oldest applied entries from memory while they exceed the core's limit.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
-    while let Some(oldest) =
-        host.core.retention.cached_entries.span_to_evict(host.core.config.entries_memory_max)
-    {
+    let bytes_max = host.core.config.entries_memory_max;
+    while let Some(oldest) = host.core.retention.cached_entries.span_to_evict(bytes_max) {
         if let Some(i) = host.index_of(oldest.group) {
             let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
             if !host.replicas[i].evict(now, oldest.upto, stored_from) {

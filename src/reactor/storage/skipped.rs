@@ -24,9 +24,7 @@ pub(super) fn snapshot_skipped_commands(host: &mut Host, now: Time, effects: &mu
 /// snapshot. Returns whether the entry is withheld.
 fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);
-    let Some(i) = host.index_of(group).filter(|&i| host.replicas[i].is_hosted()) else {
-        return false;
-    };
+    let Some(i) = host.index_of(group) else { return false };
     let replica = &host.replicas[i];
     let snapshot_index = replica.durable.snapshot_index;
     if replica.lanes.merger.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {

@@ -78,9 +78,8 @@ fn date_offset(
     let is_reachable = |node: &&NodeId| core.is_reachable(**node);
     let walls =
         members.voters.iter().filter(is_reachable).map(|&node| core.wall_clock_of(node, now));
-    let mut ahead = walls
-        .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
-        .collect::<Option<Vec<i64>>>()?;
+    let offsets = walls.map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()));
+    let mut ahead = offsets.collect::<Option<Vec<i64>>>()?;
     ahead.sort_unstable();
     let last = ahead.len().checked_sub(1)?;
     Some(current.clamp(ahead[last / 2], ahead[last.div_ceil(2)]))

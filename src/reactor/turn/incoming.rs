@@ -36,10 +36,7 @@ impl Reactor {
         let Some(frame) = frame::scan_trusted(bytes) else { return };
         let batch = match peer::parse_peer_batch(&frame) {
             Ok(batch) => batch,
-            Err(error) => {
-                tracing::warn!(%from, %error, "peer batch refused");
-                return;
-            }
+            Err(error) => return tracing::warn!(%from, %error, "peer batch refused"),
         };
         handle_peer_versions(&mut self.host, from.node, batch.versions());
         for message in batch.messages() {

@@ -186,9 +186,8 @@ impl Reactor {
     pub fn slots_in_transit(&self) -> impl Iterator<Item = SlotRun> {
         let led = self.host.replicas.iter().filter(|replica| replica.is_leader());
         let sets = led.flat_map(|it| [it.slots.arriving_slots(), it.slots.leaving_slots()]);
-        sets.flat_map(|set| {
-            runs_of(set.iter().map(|&slot| (slot, self.host.core.map.group_of(slot))))
-        })
+        let map = &self.host.core.map;
+        sets.flat_map(move |set| runs_of(set.iter().map(|&slot| (slot, map.group_of(slot)))))
     }
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {

@@ -15,13 +15,8 @@ fn snapshot_at(index: u64, term: u64) -> SnapshotMeta {
 }
 
 fn entry(index: u64, term: u64, payload: &str) -> Entry {
-    Entry {
-        term: Term(term),
-        index: Index(index),
-        timestamp: WallTime(0),
-        kind: EntryKind::Command,
-        payload: Bytes::copy_of(payload.as_bytes()),
-    }
+    let (kind, payload) = (EntryKind::Command, Bytes::copy_of(payload.as_bytes()));
+    Entry { term: Term(term), index: Index(index), timestamp: WallTime(0), kind, payload }
 }
 
 fn entry_indexes(entries: &[Entry]) -> Vec<u64> {

@@ -22,7 +22,8 @@ fn resolve(waiters: &mut Waiters, terms: &[u64]) -> Vec<(u64, Outcome)> {
         (term > 0).then_some(Term(term))
     };
     let (last, index) = (terms[terms.len() - 1], terms.len() as u64 - 1);
-    waiters.resolve((Term(last), Index(index)), term_at, |_| None, NOT_LEADER, &mut output);
+    let committed = EntryId { index: Index(index), term: Term(last) };
+    waiters.resolve(committed, term_at, |_| None, NOT_LEADER, &mut output);
     output.outcomes
 }
 

@@ -104,9 +104,13 @@ impl CommandExecutor {
 }
 
 /// A group's slot state and the shard map, which together determine where to redirect a slot that is not served.
-type SlotLocator<'a> = (&'a GroupSlots, &'a ShardMap);
+#[derive(Clone, Copy)]
+pub(crate) struct SlotLocator<'a> {
+    pub slots: &'a GroupSlots,
+    pub map: &'a ShardMap,
+}
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
-fn redirect_target((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
-    slot.map_or(0, |slot| slots.redirect_target(group, slot, map).0.into())
+fn redirect_target(locator: SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
+    slot.map_or(0, |slot| locator.slots.redirect_target(group, slot, locator.map).0.into())
 }

@@ -122,11 +122,8 @@ impl BatchTimer {
 
 /// Maps all local connections of a gateway to one sender, because they may all serve a single client.
 fn sender_of(origin: ClientOrigin) -> ClientOrigin {
-    if is_local(origin.connection) {
-        ClientOrigin { connection: ConnectionId(u64::MAX), ..origin }
-    } else {
-        origin
-    }
+    let gateway = ClientOrigin { connection: ConnectionId(u64::MAX), ..origin };
+    if is_local(origin.connection) { gateway } else { origin }
 }
 
 #[cfg(test)]

@@ -77,13 +77,9 @@ impl PendingRequests {
     /// The connections that await an answer.
     pub(crate) fn origins(&self) -> BTreeSet<ClientOrigin> {
         let proposed = self.proposed.waiters().flatten();
-        (self.suspension.waiters().iter())
-            .chain(proposed)
-            .chain(self.queue.waiters())
-            .chain(self.reads.waiters())
-            .filter(|waiting| waiting.request != 0)
-            .map(|waiting| waiting.origin)
-            .collect()
+        let started = self.suspension.waiters().iter().chain(proposed);
+        let all = started.chain(self.queue.waiters()).chain(self.reads.waiters());
+        all.filter(|waiting| waiting.request != 0).map(|waiting| waiting.origin).collect()
     }
 }
 
@@ -127,10 +123,8 @@ impl Outbox {
 
     /// Passes another core's reply on to a connection of this one.
     pub(crate) fn relay_reply(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        self.replies
-            .buffer(ClientOrigin { core: None, connection })
-            .frames
-            .extend_from_slice(bytes);
+        let origin = ClientOrigin { core: None, connection };
+        self.replies.buffer(origin).frames.extend_from_slice(bytes);
     }
 
     /// Passes another core's replies on to a connection of this core's gateway.

@@ -207,10 +207,8 @@ mod tests {
         let second = reads.due_round_id().expect("one waits");
         reads.start_round(second, None);
         reads.confirm(first, Index(7));
-        assert!(
-            !reads.has_confirmed_round(),
-            "it saw what was committed before the second read came"
-        );
+        let is_confirmed = reads.has_confirmed_round();
+        assert!(!is_confirmed, "it saw what was committed before the second read came");
         reads.confirm(second, Index(9));
         let round = reads.pop_confirmed(WallTime(0), |_, index| index <= Index(9));
         assert_eq!(round.expect("confirmed").waiters[0].request, 2);

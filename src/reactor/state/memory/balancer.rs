@@ -113,13 +113,10 @@ fn set_displayed_shares(shares: &mut [CoreShare], reports: &[CoreMemoryReport], 
     /// In status reports, 1/N of the node's memory counts as used equally by all cores, so an empty core has a share.
     const EVEN_SHARE_DIVISOR: u64 = 16;
     let state: u64 = reports.iter().map(|stats| stats.usage.state_bytes).sum();
-    let even = if state > memory {
-        0
-    } else {
-        (memory / EVEN_SHARE_DIVISOR / reports.len() as u64).max(1)
-    };
+    let cores = reports.len() as u64;
+    let even = if state > memory { 0 } else { (memory / EVEN_SHARE_DIVISOR / cores).max(1) };
     let (mut left, mut weights) =
-        (memory.checked_sub(state).unwrap_or(memory), state + even * reports.len() as u64);
+        (memory.checked_sub(state).unwrap_or(memory), state + even * cores);
     for (share, CoreMemoryReport { usage, .. }) in shares.iter_mut().zip(reports) {
         let weight = usage.state_bytes + even;
         let part = u128::from(left) * u128::from(weight) / u128::from(weights.max(1));

@@ -59,11 +59,9 @@ pub(crate) fn compute_quotas(
         (left, rank_min) = (left.saturating_sub(bytes), rank);
     }
     let shares = reports.iter().zip(shares).filter(|&(_, bytes)| bytes > 0);
-    let quota = |(report, bytes): (&&EvictionReport, u64)| EvictionQuota {
-        group: report.group,
-        bytes,
-        size_min: report.size.saturating_sub(bytes),
-        rank_min,
+    let quota = |(report, bytes): (&&EvictionReport, u64)| {
+        let size_min = report.size.saturating_sub(bytes);
+        EvictionQuota { group: report.group, bytes, size_min, rank_min }
     };
     shares.map(quota).collect()
 }
@@ -77,14 +75,8 @@ mod tests {
     /// A group whose keys have these levels of coldness, and 100 bytes each.
     fn report(group: u32, levels: &[u64]) -> EvictionReport {
         let sample = levels.iter().map(|level| (level * EVICTION_RANK_MIN, 100)).collect();
-        let size = 100 * levels.len() as u64;
-        EvictionReport {
-            group: GroupId(group),
-            size,
-            evictable_bytes: size,
-            sample,
-            ..EvictionReport::default()
-        }
+        let (group, size) = (GroupId(group), 100 * levels.len() as u64);
+        EvictionReport { group, size, evictable_bytes: size, sample, ..EvictionReport::default() }
     }
 
     fn amounts(

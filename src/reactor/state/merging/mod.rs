@@ -158,9 +158,8 @@ impl MergeQueues {
         let Some(merger) = &lanes.merger else { return true };
         let readers = self.lane_readers.get(&group);
         let receives_all = |lane| {
-            readers
-                .and_then(|it| it.get(&lane))
-                .is_some_and(|it| it.last_report.receives_all_entries)
+            let reader = readers.and_then(|it| it.get(&lane));
+            reader.is_some_and(|it| it.last_report.receives_all_entries)
         };
         merger.merge.views().all(|view| view.lane == group || receives_all(view.lane))
     }

@@ -8,6 +8,7 @@
 //! Source: LEDBAT, RFC 6817, section 2.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use sunstar_base::{GroupId, Micros, Slot, Time};
 
@@ -130,8 +131,9 @@ impl SmallChunkCounter {
         self.0 = 0;
     }
 
-    /// Returns how many slots may migrate at once: the count of small chunks, clamped to `large..=small`.
-    pub(super) fn slots_max(&self, (large, small): (usize, usize)) -> usize {
+    /// Returns how many slots may migrate at once: the count of small chunks, clamped to `limits`.
+    pub(super) fn slots_max(&self, limits: RangeInclusive<usize>) -> usize {
+        let (large, small) = limits.into_inner();
         self.0.clamp(large, small)
     }
 }

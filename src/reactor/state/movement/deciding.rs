@@ -8,8 +8,7 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::MigrationState;
 use super::effects::MoveEffects;
-use super::exporter::ChunkRequest;
-use super::exporter::SlotExporter;
+use super::exporter::{ChunkRequest, SlotExporter};
 use super::fetch::RECHECK_DELAY;
 use super::gaining::{SlotImporter, send_handover_results};
 use super::slot_moves::SlotMove;
@@ -92,7 +91,7 @@ impl MigrationState {
                 let awaited = view.filter_by_handover(&slots, epoch, HandoverStatus::Fetching);
                 view.propose_source_update(group, epoch, &awaited, &mut effects);
                 self.importer.fetch_frozen(view, &awaited, now, &mut effects);
-                send_handover_results(view, (group, epoch), &slots, &mut effects);
+                send_handover_results(view, group, epoch, &slots, &mut effects);
             }
             Message::Taken { epoch, slots } => {
                 self.exporter.handle_slots_taken(view, epoch, &slots, now, &mut effects);

@@ -19,6 +19,7 @@
 //! only when there is room for the whole last round.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, Slot, Time};
@@ -43,7 +44,7 @@ use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
 const COPY_ROUNDS_MAX: u32 = 8;
 
 /// The maximum number of slots exported concurrently: for large slots, and for small slots. Frozen slots are exempt.
-const EXPORTS_MAX: (usize, usize) = (64, 512);
+const EXPORTS_MAX: RangeInclusive<usize> = 64..=512;
 
 /// How long an export is kept without a request for its chunks.
 const EXPORT_TTL: Micros = Micros::from_secs(5);
@@ -65,6 +66,7 @@ pub(crate) struct SlotExporter {
 }
 
 /// The export of one slot, for one import attempt at the destination group.
+#[derive(Default)]
 struct Export {
     destination: GroupId,
     /// The index in the destination's log that identifies the import attempt.
@@ -202,15 +204,11 @@ impl SlotExporter {
                 let export = Export {
                     destination: destination.group,
                     import_id,
-                    freeze_index: None,
-                    round: None,
                     requested_chunk: Some(next),
                     reserved_bytes,
-                    needed_capacity: None,
-                    freeze_asked_at: None,
                     last_requested_at: now,
                     sent_at: now,
-                    retained_bytes: 0,
+                    ..Export::default()
                 };
                 self.exports.insert(slot, export);
             }
@@ -311,9 +309,7 @@ impl SlotExporter {
             ExportStep::NeedsFreeze(bytes) => {
                 self.send_window.reserve(now, slot, bytes.min(view.resources.chunk_bytes as u64));
                 let retry_at = export.freeze_asked_at.map(|asked_at| asked_at + RECHECK_DELAY);
-                if retry_at
-                    .is_none_or(|retry_at| now >= retry_at && !view.has_pending_control_entry)
-                {
+                if retry_at.is_none_or(|at| now >= at && !view.has_pending_control_entry) {
                     export.freeze_asked_at = Some(now);
                     effects.propose(&Order::Freeze { epoch, slot });
                 }

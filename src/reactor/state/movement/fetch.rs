@@ -135,12 +135,10 @@ impl SlotFetch {
 
     /// Records a received chunk. Returns whether it is the requested one, which the caller then proposes.
     pub(super) fn accept_chunk(&mut self, chunk_id: (Index, u64), bytes: u64) -> bool {
-        if self.requested_chunk != Some(chunk_id)
-            || std::mem::replace(&mut self.is_chunk_received, true)
-        {
+        if self.requested_chunk != Some(chunk_id) || self.is_chunk_received {
             return false;
         }
-        self.is_queued_at_source = false;
+        (self.is_chunk_received, self.is_queued_at_source) = (true, false);
         // The source may send more than it announced. The copy continues as long as more capacity can be reserved.
         let unforeseen = bytes.saturating_sub(self.expected_bytes);
         self.expected_bytes = self.expected_bytes.saturating_sub(bytes);
@@ -213,10 +211,8 @@ impl SlotFetch {
         } else {
             // The source group is usually just busy, so the first retry for a slot that is still served adds no relay
             // paths.
-            FetchStep::RequestChunk {
-                by_all_paths: probe > u32::from(!self.is_frozen),
-                capacity: self.reserved_bytes.max(1),
-            }
+            let by_all_paths = probe > u32::from(!self.is_frozen);
+            FetchStep::RequestChunk { by_all_paths, capacity: self.reserved_bytes.max(1) }
         }
     }
 

@@ -13,6 +13,7 @@
 //! A slot that is frozen already, even for an earlier leader, is fetched at once and in any case.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Slot, Time};
@@ -30,7 +31,7 @@ use super::view::MoveInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of slots fetched concurrently: for large slots, and for small slots.
-const FETCHES_MAX: (usize, usize) = (32, 128);
+const FETCHES_MAX: RangeInclusive<usize> = 32..=128;
 
 #[derive(Debug, Default)]
 pub(crate) struct SlotImporter {
@@ -120,12 +121,10 @@ impl SlotImporter {
         now: Time,
         effects: &mut MoveEffects,
     ) {
-        let Ok(RoutingHeader { slot, import_id, sequence, completes_slot, is_final }) =
-            RoutingHeader::parse(bytes)
-        else {
-            tracing::warn!(group = %view.group, "what came is no piece of a slot");
-            return;
+        let Ok(header) = RoutingHeader::parse(bytes) else {
+            return tracing::warn!(group = %view.group, "what came is no piece of a slot");
         };
+        let RoutingHeader { slot, import_id, sequence, completes_slot, is_final } = header;
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
         if !view.slots.accepts_chunks(slot, epoch)
             || !fetch.accept_chunk((import_id, sequence), bytes.len() as u64)
@@ -174,18 +173,11 @@ impl SlotImporter {
         transfer_id: Index,
         effects: &mut MoveEffects,
     ) {
-        let current = match view.machine.slot_state(slot) {
-            SlotState::Arriving(current) if current.id == transfer_id => current,
-            _ => return,
-        };
-        if let Some(fetch) =
-            self.fetches.get(&slot).filter(|_| current.next > 0 && !view.has_pending_control_entry)
-        {
-            let epoch = view.slots.epoch();
-            effects.queue_control(
-                &Order::RestartArrival { epoch, slot, transfer_id },
-                fetch.is_frozen,
-            );
+        let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
+        let Some(fetch) = self.fetches.get(&slot) else { return };
+        if current.id == transfer_id && current.next > 0 && !view.has_pending_control_entry {
+            let restart = Order::RestartArrival { epoch: view.slots.epoch(), slot, transfer_id };
+            effects.queue_control(&restart, fetch.is_frozen);
         }
     }
 
@@ -220,8 +212,8 @@ impl SlotImporter {
             }
             arrives && view.slots.source_of(slot) == Some(fetch.source_group)
         });
-        for (freeze, slots) in ended {
-            send_handover_results(view, freeze, &runs_of(slots), effects);
+        for ((source, epoch), slots) in ended {
+            send_handover_results(view, source, epoch, &runs_of(slots), effects);
         }
     }
 
@@ -245,13 +237,12 @@ impl SlotImporter {
     fn start_fetches(&mut self, view: MoveInputs<'_>) {
         let with_room = self.fetches.values().filter(|fetch| fetch.total_reserved() > 0).count()
             + view.resources.import_budget.available_imports();
-        let slots_max =
-            self.small_chunk_counter.slots_max(FETCHES_MAX).min(with_room).max(FETCHES_MAX.0);
+        let wanted = self.small_chunk_counter.slots_max(FETCHES_MAX);
+        let slots_max = wanted.min(with_room).max(*FETCHES_MAX.start());
         let arriving = view.slots.arriving_slots();
-        let behind = arriving
-            .range(self.last_started_slot..)
-            .skip(usize::from(arriving.contains(&self.last_started_slot)));
-        for &slot in behind.chain(arriving.range(..=self.last_started_slot)) {
+        let last = self.last_started_slot;
+        let behind = arriving.range(last..).skip(usize::from(arriving.contains(&last)));
+        for &slot in behind.chain(arriving.range(..=last)) {
             if self.fetches.len() >= slots_max {
                 break;
             }
@@ -274,7 +265,8 @@ impl SlotImporter {
 /// Reports to the source group which of the `slots` that it froze in `epoch` are taken over, and which are refused.
 pub(super) fn send_handover_results(
     view: MoveInputs<'_>,
-    (source, epoch): (GroupId, u64),
+    source: GroupId,
+    epoch: u64,
     slots: &[SlotRun],
     effects: &mut MoveEffects,
 ) {

@@ -80,8 +80,8 @@ impl FromIterator<(Slot, SlotMove)> for SlotMoves {
             let number = slot.number();
             assert!(runs.last().is_none_or(|(run, _)| run.last < number), "{slot} out of order");
             match runs.last_mut() {
-                Some((run, run_epoch))
-                    if (run.group, *run_epoch, run.last + 1) == (group, epoch, number) =>
+                Some((run, since))
+                    if (run.group, *since, run.last + 1) == (group, epoch, number) =>
                 {
                     run.last = number;
                 }

@@ -124,9 +124,8 @@ impl GroupSlots {
 
     /// Whether slot moves are halted, and the shard master made `assignment` for this halt and not for an earlier one.
     pub(super) fn is_halted_for(&self, assignment: &SlotAssignment) -> bool {
-        self.migration_halt.as_ref().is_some_and(|halt| {
-            (halt.round, halt.index) == (assignment.round, assignment.halt_index)
-        })
+        let expected = (assignment.round, assignment.halt_index);
+        self.migration_halt.as_ref().is_some_and(|halt| (halt.round, halt.index) == expected)
     }
 
     /// Returns the groups declared lost by a forced recovery that must be logged again under a newer version.

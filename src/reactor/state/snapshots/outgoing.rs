@@ -29,6 +29,9 @@ use crate::messages::chunk::ChunkAck;
 use crate::peers::Peers;
 use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
 
+/// The group and the follower of a snapshot transfer.
+type TransferKey = (GroupId, NodeId);
+
 const TRANSFERS_MAX: usize = 8;
 
 /// The approximate snapshot bytes sent per event-loop turn: a fraction of a millisecond of work.
@@ -170,19 +173,19 @@ impl Transfer {
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots {
     /// The transfers by group and follower; at most `TRANSFERS_MAX`.
-    in_flight: VecMap<(GroupId, NodeId), Transfer>,
+    in_flight: VecMap<TransferKey, Transfer>,
     /// The flow control window of each node to which a snapshot is being sent.
     windows: VecMap<NodeId, Window>,
     /// When to next check for unresponsive followers; set while any snapshot transfer is active.
     timeout_check_at: Option<Time>,
     /// The transfer that sent the last chunk, for round-robin scheduling.
-    last_served: Option<(GroupId, NodeId)>,
+    last_served: Option<TransferKey>,
     /// Whether chunks remain that exceeded the limit of the last event-loop turn.
     has_unsent_chunks: bool,
     /// The streams of ended transfers, until they are freed.
     ended_streams: Vec<SnapshotStream>,
     /// The transfers that were aborted for using too much memory, and have not succeeded since.
-    aborted_transfers: VecSet<(GroupId, NodeId)>,
+    aborted_transfers: VecSet<TransferKey>,
 }
 
 /// The most bytes of state that all transfers together may hold. A single transfer may exceed it.
@@ -218,17 +221,12 @@ impl OutgoingSnapshots {
                 (stream.measure(state(group), pages), stream.retained_bytes_max());
             let is_pinned =
                 self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
-            costs.push(ImageCost {
-                group,
-                used_for: ImageUse::Member(to),
-                bytes,
-                bytes_max,
-                is_pinned,
-            });
+            let used_for = ImageUse::Member(to);
+            costs.push(ImageCost { group, used_for, bytes, bytes_max, is_pinned });
         }
     }
 
-    pub(crate) fn abort_for_memory(&mut self, key: (GroupId, NodeId)) {
+    pub(crate) fn abort_for_memory(&mut self, key: TransferKey) {
         self.end_transfer(|other, _| *other == key);
         self.aborted_transfers.insert(key);
     }
@@ -241,7 +239,7 @@ impl OutgoingSnapshots {
     pub(crate) fn start(
         &mut self,
         now: Time,
-        (group, to): (GroupId, NodeId),
+        (group, to): TransferKey,
         transfer: u64,
         term: Term,
         stream: SnapshotStream,
@@ -280,8 +278,8 @@ impl OutgoingSnapshots {
     }
 
     /// The next transfer, round robin, that has a chunk to send.
-    fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
-        let if_ready = |(key, transfer): (&(GroupId, NodeId), &Transfer)| {
+    fn next_to_send(&self, peers: &Peers) -> Option<TransferKey> {
+        let if_ready = |(key, transfer): (&TransferKey, &Transfer)| {
             let is_ready = peers.is_up(key.1) && transfer.has_chunk_to_send(self.link_to(key.1));
             is_ready.then_some(*key)
         };
@@ -304,7 +302,7 @@ impl OutgoingSnapshots {
     }
 
     /// Sends the next chunk of a transfer. Returns how long it was.
-    fn send_chunk(&mut self, now: Time, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
+    fn send_chunk(&mut self, now: Time, key: TransferKey, peers: &mut Peers) -> usize {
         let (link, (group, to)) = (self.link_to(key.1), key);
         let Some(outgoing) = self.in_flight.get_mut(&key) else { return 0 };
         let (transfer, term) = (outgoing.id, outgoing.term);
@@ -322,7 +320,7 @@ impl OutgoingSnapshots {
     pub(crate) fn handle_ack(
         &mut self,
         now: Time,
-        key @ (_, from): (GroupId, NodeId),
+        key @ (_, from): TransferKey,
         ack: ChunkAck,
     ) -> TransferProgress {
         let transfer = self.in_flight.get_mut(&key).filter(|it| it.id == ack.transfer);
@@ -357,10 +355,7 @@ impl OutgoingSnapshots {
     }
 
     /// Ends the transfers that `ends` selects, and returns their groups and followers.
-    fn end_transfer(
-        &mut self,
-        ends: impl Fn(&(GroupId, NodeId), &Transfer) -> bool,
-    ) -> Vec<(GroupId, NodeId)> {
+    fn end_transfer(&mut self, ends: impl Fn(&TransferKey, &Transfer) -> bool) -> Vec<TransferKey> {
         let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended_streams.extend(streams);
@@ -374,7 +369,7 @@ impl OutgoingSnapshots {
 
     /// Resends to silent followers, and gives up on those that have been silent for long. Returns
     /// the transfers given up.
-    pub(crate) fn check_timeouts(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
+    pub(crate) fn check_timeouts(&mut self, now: Time) -> Vec<TransferKey> {
         if self.timeout_check_at.is_none_or(|at| now < at) {
             return Vec::new();
         }

@@ -46,7 +46,7 @@ impl SnapshotStream {
         let (index, term, timestamp) = machine.applied();
         let configuration = configuration.clone();
         let meta = SnapshotMeta { index, term, timestamp, configuration };
-        Self::from_machine(identity, group, machine, (meta, None))
+        Self::from_machine(identity, group, machine, meta, None)
     }
 
     /// A snapshot of `machine` as it is now, with its position in the logs that it was applied
@@ -55,7 +55,8 @@ impl SnapshotStream {
         identity: wal::LogOwner,
         group: GroupId,
         machine: &Machine,
-        (meta, lane_positions): (SnapshotMeta, Option<Cut>),
+        meta: SnapshotMeta,
+        lane_positions: Option<Cut>,
     ) -> Self {
         let writer =
             SnapshotWriter::new(&build_header(identity, group, &meta, lane_positions.as_ref()));
@@ -204,9 +205,8 @@ impl Loader {
 
     /// Restores the next snapshot chunk. Returns false if that chunk has not arrived yet.
     fn restore_chunk(&mut self) -> Result<bool, LoadError> {
-        let Some(group) = self.reader.header()?.map(|header| header.group) else {
-            return Ok(false);
-        };
+        let group = self.reader.header()?.map(|header| header.group);
+        let Some(group) = group else { return Ok(false) };
         let Some(chunk) = self.reader.next_chunk()? else { return Ok(false) };
         if self.error.is_none() {
             let restore = self.restorer.get_or_insert_with(|| kv::Restorer::new(group));
@@ -240,9 +240,8 @@ impl Loader {
         let metadata_error = |error: String| LoadError::Metadata(group, error);
         GroupSlots::load(&machine).map_err(|error| metadata_error(error.to_string()))?;
         decode_shard_master(&machine).map_err(|error| metadata_error(error.to_string()))?;
-        let lane_positions = (!header.lane_positions.is_empty())
-            .then(|| Cut::decode(&header.lane_positions))
-            .transpose();
+        let encoded = &header.lane_positions;
+        let lane_positions = (!encoded.is_empty()).then(|| Cut::decode(encoded)).transpose();
         let lane_positions = lane_positions.map_err(|error| LoadError::Lanes(group, error))?;
         Ok(SnapshotContents { group, meta: header_to_meta(header), machine, lane_positions })
     }

@@ -284,9 +284,8 @@ impl Persistence {
     }
 
     fn emit_log_writes(&mut self, effects: &mut Effects) {
-        for wal::SegmentWrite { id: write_id, segment, offset, bytes } in
-            self.scratch_writes.drain(..)
-        {
+        for write in self.scratch_writes.drain(..) {
+            let wal::SegmentWrite { id: write_id, segment, offset, bytes } = write;
             self.written_bytes += bytes.len() as u64;
             effects.log_writes.push(LogWrite { write_id, segment, offset, bytes });
         }

@@ -81,11 +81,8 @@ fn a_learner_is_checked_but_does_not_count_towards_a_majority() {
     let mut checker = StateHashes::default();
     let members = [NodeId(2), NodeId(4), NodeId(5)];
     checker.poll(TERM, INDEX, &members);
-    let configuration = Configuration {
-        voters: vec![LEADER, NodeId(2)],
-        learners: vec![NodeId(4), NodeId(5)],
-        ..Configuration::default()
-    };
+    let (voters, learners) = (vec![LEADER, NodeId(2)], vec![NodeId(4), NodeId(5)]);
+    let configuration = Configuration { voters, learners, ..Configuration::default() };
     let mut add_hash =
         |node, hash| checker.add_hash(NodeId(node), INDEX, Some(hash), &configuration, |_| true);
     assert_eq!(add_hash(4, 8), None);

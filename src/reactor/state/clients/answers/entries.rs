@@ -139,18 +139,15 @@ impl CommandExecutor {
             if frame.kind == FrameKind::Order {
                 hosted.apply_control_frame(&frame);
             } else if frame.kind != FrameKind::Allowance {
-                let head =
-                    match self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take()) {
-                        Progress::Done(head) => head,
-                        Progress::Suspended(task) => {
-                            let command_position = current_entry::command_position();
-                            return Some(SuspendedEntry {
-                                frame_position: at,
-                                task,
-                                command_position,
-                            });
-                        }
-                    };
+                let progress =
+                    self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take());
+                let head = match progress {
+                    Progress::Done(head) => head,
+                    Progress::Suspended(task) => {
+                        let command_position = current_entry::command_position();
+                        return Some(SuspendedEntry { frame_position: at, task, command_position });
+                    }
+                };
                 if let Some(waiter) = waiters.get(at.ordinal as usize) {
                     let head = ReplyHead { request: waiter.request, ..head };
                     replies.send(waiter.origin, &head, &mut self.builder);
@@ -160,9 +157,8 @@ impl CommandExecutor {
             at.offset += frame.bytes.len();
         }
         for (token, reply) in hosted.machine.take_wakeups() {
-            let Some(origin) = self.blocked_clients.take_origin(hosted.group, token) else {
-                continue;
-            };
+            let origin = self.blocked_clients.take_origin(hosted.group, token);
+            let Some(origin) = origin else { continue };
             let number = token.cast_signed();
             let answer = Answer { status: Status::Ok, number, index: entry.index, position: 0 };
             self.builder.push_write(answer, Some(&reply));
@@ -223,7 +219,8 @@ impl CommandExecutor {
         let origin = waiters.get(at.ordinal as usize).map(|waiter| waiter.origin);
         let recipient = |machine: &Machine| {
             let (group, time) = (*group, machine.applied().2);
-            origin.map(|origin| Recipient { origin, group, slot_locator: (slots, map), time })
+            let slot_locator = SlotLocator { slots, map };
+            origin.map(|origin| Recipient { origin, group, slot_locator, time })
         };
         let first = Position { index: entry.index, position: at.commands_before };
         let skipped = || self.skips.in_entry(entry_id(*group, entry));

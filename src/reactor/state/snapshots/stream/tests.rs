@@ -65,11 +65,8 @@ fn snapshots_match_the_documented_examples() {
 }
 
 fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
-    let configuration = Configuration {
-        voters: [1, 2, 3].map(NodeId).to_vec(),
-        learners: vec![NodeId(4)],
-        ..Configuration::default()
-    };
+    let (voters, learners) = ([1, 2, 3].map(NodeId).to_vec(), vec![NodeId(4)]);
+    let configuration = Configuration { voters, learners, ..Configuration::default() };
     let machine = sample_machine(version);
     let mut stream = SnapshotStream::new(log_owner(), GROUP, &machine, &configuration);
     let (mut written, mut last) = (Vec::new(), false);

@@ -64,10 +64,8 @@ fn leader_entries_share_the_write_of_a_follower_entry() {
     }
     bench.stage(FOLLOWED_GROUP, StagingRole::Follower(Time(1_300)));
     assert_eq!(bench.run_turn(1_300), [LED_GROUP, LED_GROUP, FOLLOWED_GROUP]);
-    assert_eq!(
-        (bench.persistence.write_stats().0, bench.persistence.write_due()),
-        (before + 1, None)
-    );
+    assert_eq!(bench.persistence.write_stats().0, before + 1);
+    assert_eq!(bench.persistence.write_due(), None);
 }
 
 #[test]
