@@ -1,4 +1,4 @@
-//! Transactions across groups, on real nodes that are killed in the middle of them.
+//! Tests cross-group transactions on real nodes that are killed while the transactions run.
 
 use std::net::SocketAddr;
 

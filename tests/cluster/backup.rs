@@ -1,4 +1,4 @@
-//! A backup of real nodes, restored into a cluster of another shape. `tests/system/backup/run.py` goes further.
+//! Tests backups of real nodes, and restores into other cluster shapes. `tests/system/backup/run.py` has more.
 
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
@@ -131,7 +131,7 @@ impl Follower {
         Self { process: Process::spawn(&mut command).expect("started"), log }
     }
 
-    /// Waits until it prints `text` once more.
+    /// Waits until the process prints `text` once more.
     fn await_more(&mut self, text: &str) {
         let log = || fs::read_to_string(&self.log).expect("read");
         let before = log().matches(text).count();
@@ -147,7 +147,7 @@ fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
     let (cluster, bucket) = (testbed().start(ONE), Bucket::start());
     let mut follower = Follower::start(bucket.command(), &cluster, "s3://backups/live");
     follower.await_more("KiB");
-    // The part arrives all the same, so the next attempt finds it.
+    // The bucket stores the part despite the error status, so the retry finds it.
     bucket.answer_with(Some(503));
     follower.await_more("retrying: cannot");
     connect(&cluster).put(b"during", b"the outage").expect("written");

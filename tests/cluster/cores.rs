@@ -1,4 +1,4 @@
-//! Nodes with several cores: who gets connections, and how groups move to other cores' logs when the number changes.
+//! Tests multi-core nodes: the distribution of connections, and moving groups when the core count changes.
 
 use sunstar::client::Command;
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
@@ -83,7 +83,7 @@ fn a_quorum_is_recovered_with_another_number_of_cores() {
     let consent = ["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"];
     let (status, said) = cluster.node(0).config().run("recover-quorum", &consent);
     assert!(status.success(), "{said}");
-    // Six that own slots, and the meta group.
+    // Six groups own slots, and the seventh is the meta group.
     assert_eq!(said.lines().filter(|line| line.starts_with("now ")).count(), 7, "{said}");
     cluster.node(0).start();
     wait_until("the survivor serves alone", || cluster.node(0).is_ready());

@@ -1,4 +1,4 @@
-//! `--cpuset`, on a node that shares its CPUs and on one that pins its cores.
+//! Tests `--cpuset` on a node that shares its CPUs, and on one that pins its cores.
 
 use std::fs;
 

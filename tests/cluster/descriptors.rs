@@ -1,4 +1,4 @@
-//! A node whose ports get more connections than it has descriptors.
+//! Tests a node that receives more connections than it has file descriptors.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ fn write_to_all_groups(client: &mut Connection) {
     }
 }
 
-/// What each of a node's descriptors refers to.
+/// Returns the target of each open file descriptor of a node.
 fn descriptors(node: &Node) -> Vec<String> {
     let entries = std::fs::read_dir(format!("/proc/{}/fd", node.process().pid())).expect("it runs");
     let targets =

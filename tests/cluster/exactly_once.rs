@@ -1,5 +1,5 @@
-//! A hundred thousand increments by clients that lose replies, while leaders die and counters move from
-//! group to group: each happens exactly once.
+//! Tests that 100,000 increments each run exactly once, while replies are lost, leaders are killed and slots
+//! move between groups.
 
 mod collections;
 #[cfg(feature = "tokio")]
@@ -18,21 +18,21 @@ use crate::support::{Losses, RawConnection, THREE, testbed};
 
 const CLIENTS: usize = 8;
 const INCREMENTS: usize = 100_000;
-/// Shared by all clients.
+/// The number of counters, which all clients share.
 const COUNTERS: usize = 24;
-/// Increments that each client has on their way.
+/// The number of increments that each client keeps in flight.
 const IN_FLIGHT: usize = 256;
 /// The number of increments in one round of progress.
 const ROUND: usize = 50;
 /// The number of replies per lost reply.
 const LOST: u64 = 20;
 
-/// What one client was told.
+/// The results that one client received.
 #[derive(Debug, Default)]
 struct Told {
     /// The sums answered, by counter.
     sums: Vec<Vec<i64>>,
-    /// What was said of increments that were not acknowledged.
+    /// The errors of increments that were not acknowledged.
     failures: Vec<String>,
     counters: Counters,
 }
@@ -77,7 +77,7 @@ fn increments_happen_once_though_replies_are_lost_leaders_die_and_slots_move() {
     assert!(rerouted > 0, "the test moved nothing");
 }
 
-/// Three nodes that clients reach through proxies only: these are what the shard map names.
+/// Starts three nodes whose shard map lists proxies as their client addresses.
 fn behind_proxies(losses: &Arc<Losses>) -> (Cluster, Vec<Proxy>) {
     let mut cluster = testbed().prepare(THREE);
     let mut proxies = Vec::new();
@@ -93,7 +93,7 @@ fn key(counter: usize) -> String {
     format!("counter-{counter}")
 }
 
-/// The slots of counters that are `group`'s just now, as `ctl` reads them.
+/// Returns the slots of the counters that `group` currently owns, formatted for `ctl`.
 fn slots_of_counters(cluster: &Cluster, group: GroupId) -> String {
     let map = RawConnection::greet(cluster.all()[0].config().client, group).0.map();
     let runs = || map.slots.iter().filter(|run| run.group == group);
@@ -106,11 +106,11 @@ fn slots_of_counters(cluster: &Cluster, group: GroupId) -> String {
 
 fn options(client: usize) -> Options {
     Options {
-        // Far beyond what any of it takes: an increment whose outcome is unknown would be one too many.
+        // The timeout is generous, because a single unknown outcome fails the test.
         operation_timeout: Micros::from_secs(90),
-        // A dropped reply is missed after this.
+        // The client resends a request after this time without a reply.
         request_timeout: Micros::from_millis(300),
-        // Many small frames: many replies to lose.
+        // Small frames cause many replies, so that many are lost.
         frame_commands_max: 16,
         seed: client as u64 + 1,
         ..Options::default()
@@ -149,8 +149,8 @@ impl Told {
     }
 }
 
-/// Demands that nothing failed or is in doubt, and that the sums answered for each counter are all from
-/// one to what it holds, each once.
+/// Asserts that every increment succeeded, and that each counter returned every number from 1 to its final
+/// value exactly once.
 fn check(targets: &[String], told: &[Told]) {
     let failures: Vec<_> = told.iter().flat_map(|told| &told.failures).collect();
     assert!(failures.is_empty(), "{} failed or in doubt: {failures:?}", failures.len());

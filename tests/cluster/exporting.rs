@@ -1,4 +1,4 @@
-//! What `SYNC` and `export` take of a machine, and how they fare beside other clients.
+//! Tests the resource usage of `SYNC` and `export`, and their behaviour beside other clients.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! Blank disks: what starts for the first time, and what was wiped and only looks like it.
+//! Tests starts on empty disks: real first starts, and wiped nodes that only look new.
 
 use std::net::SocketAddr;
 
@@ -49,8 +49,8 @@ fn nodes_called_by_a_name_with_several_addresses_meet() {
     assert_all_found(&targets, &ledgers);
 }
 
-/// n3 never got what n1 and n2 acknowledged, and has lost all memory of whom it met. The new n2 and n3 are
-/// two of three, and neither refuses the other.
+/// n3 lacks the writes that n1 and n2 acknowledged, and has lost its list of known peers. The wiped n2 and n3
+/// are two of three nodes, and neither rejects the other.
 #[test]
 fn a_wiped_node_and_one_that_never_met_it_make_no_majority() {
     let mut cluster = testbed().start(THREE);

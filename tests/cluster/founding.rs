@@ -1,7 +1,7 @@
-//! Founders that lose their disks: none founds a second cluster that serves.
+//! Tests that a founding node which loses its disk never ends up serving a second cluster.
 //!
-//! Who calls whom in time is left to the seeded models, `src/peering/bootstrap/tests/world.rs` and the simulator's lives.
-//! Only the first test here depends on a call within a founder's time of listening.
+//! `src/peering/bootstrap/tests/world.rs` and the simulator cover the timing of peer connections. Only the
+//! first test here needs a peer to connect while the founder listens for former peers.
 
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, free_address, wait_for, wait_until};
@@ -62,7 +62,7 @@ fn a_wiped_founder_returns_to_the_nodes_that_joined_it() {
         assert_has_the_key(&cluster.all()[1]);
         replace_first(&cluster);
 
-        // Its usual settings still do, also without the map.
+        // The node still starts with its usual settings, even without its map file.
         cluster.node(0).kill();
         std::fs::remove_file(cluster.node(0).config().data_dir.join("map")).expect("it was kept");
         cluster.node(0).start();

@@ -1,5 +1,5 @@
-//! Bytes that no friend would send, on every port: the connection is closed, the log says why, memory
-//! stays, the server serves.
+//! Tests invalid input on every port: the server closes the connection, logs the reason, does not grow, and
+//! keeps serving.
 
 use std::net::SocketAddr;
 
@@ -12,14 +12,14 @@ use sunstar_testbed::{Cluster, Node, wait_until};
 
 use crate::support::{ONE, ONE_SMP2, RawConnection, assert_serves, encoded, testbed};
 
-/// What one connection sends.
+/// The invalid input that one connection sends.
 #[derive(Debug)]
 struct Attack {
     name: &'static str,
-    /// A proper greeting before it, or nothing.
+    /// A valid handshake to send first; may be empty.
     greeting: Vec<u8>,
     bytes: Vec<u8>,
-    /// Whether it then says that nothing more will come. Otherwise the server must close by itself.
+    /// Whether the client half-closes after sending. Otherwise the server must close by itself.
     finishes: bool,
 }
 
@@ -72,7 +72,7 @@ fn the_peer_port_takes_no_harm() {
         attack("another protocol version", peer_hello(&PeerHello { protocol: 9, ..stranger })),
         attack("a client at the wrong door", client_hello(PROTOCOL_VERSION, ClusterId(0))),
     ]);
-    // None of them gets past the greeting.
+    // The peer port accepts no handshake from this test, so none is sent first.
     for attack in &mut attacks {
         attack.greeting.clear();
     }
@@ -94,7 +94,7 @@ fn the_administration_port_takes_no_harm() {
     withstand(&mut cluster, address, &attacks);
 }
 
-/// What is wrong on every port that speaks frames. `greeting` is a proper one there.
+/// Returns inputs that are invalid on every frame-based port. `greeting` is a valid handshake for the port.
 fn on_any_port(greeting: &[u8]) -> Vec<Attack> {
     let after = |attack| Attack { greeting: greeting.to_vec(), ..attack };
     let mut damaged = greeting.to_vec();
@@ -117,7 +117,7 @@ fn on_any_port(greeting: &[u8]) -> Vec<Attack> {
     ]
 }
 
-/// Makes all attacks, several times over, and demands that nothing comes of them.
+/// Sends each invalid input several times, and asserts that the node is unharmed.
 fn withstand(cluster: &mut Cluster, address: SocketAddr, attacks: &[Attack]) {
     assert_serves(cluster);
     for attack in attacks {
@@ -138,7 +138,7 @@ fn withstand(cluster: &mut Cluster, address: SocketAddr, attacks: &[Attack]) {
 /// Sends the bad input, waits until the server closes the connection, and returns its source address.
 fn strike(address: SocketAddr, attack: &Attack) -> SocketAddr {
     let mut connection = RawConnection::open(address);
-    // The server may close while we still send: that is its right.
+    // The server is allowed to close the connection during these writes.
     let _ = connection.send(&attack.greeting);
     let _ = connection.send(&attack.bytes);
     if attack.finishes {
@@ -157,7 +157,7 @@ fn attack(name: &'static str, bytes: Vec<u8>) -> Attack {
     Attack { name, greeting: Vec::new(), bytes, finishes: false }
 }
 
-/// Only its end shows that it is wrong.
+/// Returns an input that is only recognised as invalid when the client half-closes.
 fn half(name: &'static str, bytes: Vec<u8>) -> Attack {
     Attack { finishes: true, ..attack(name, bytes) }
 }
@@ -179,14 +179,14 @@ fn random(length: usize) -> Vec<u8> {
     (0..length).map(|_| random.u8(..)).collect()
 }
 
-/// A frame that only its body gives away: `schema/README.md` has the header's table.
+/// Returns a frame with a valid header around `body`. `schema/README.md` describes the header.
 fn whole_frame(kind: FrameKind, body: &[u8]) -> Vec<u8> {
     assert!(body.len().is_multiple_of(8), "no padding");
     let length = u32::try_from(body.len()).expect("small");
     [&sealed(kind, length, crc32c(body))[..], body].concat()
 }
 
-/// A header as it should be, of a body that does not come.
+/// Returns a valid frame header without its body.
 fn header(kind: FrameKind, length: u32) -> Vec<u8> {
     sealed(kind, length, 0)
 }
@@ -199,5 +199,5 @@ fn sealed(kind: FrameKind, length: u32, body_crc: u32) -> Vec<u8> {
     bytes
 }
 
-/// Far below what any one of the frames announced would take.
+/// The allowed growth of resident memory in bytes, far below the sizes that the frames announce.
 const GROWTH_MAX: u64 = 8 << 20;

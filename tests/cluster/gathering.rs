@@ -1,4 +1,4 @@
-//! Keys stay together until spreading pays.
+//! Tests that slots stay in one group until spreading them is worthwhile.
 
 use std::sync::mpsc::TryRecvError;
 
@@ -67,7 +67,7 @@ fn one_node_grows_to_five_with_a_small_one_and_shrinks_to_three_under_scripts() 
     });
 }
 
-/// Of one node that holds 40 MB of its 128 MiB.
+/// Grows a single node that uses 40 MB of its 128 MiB to five nodes, and shrinks the cluster to three.
 fn grow_and_shrink(cluster: &mut Cluster) {
     for (id, memory) in [(2, "128MiB"), (3, "128MiB"), (4, "32MiB"), (5, "128MiB")] {
         let node = cluster.add(cluster.config_to_join(id));

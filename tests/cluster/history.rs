@@ -1,4 +1,4 @@
-//! What the clients of a real cluster see, written down and checked, while its leader is killed.
+//! Records and checks the client history of a real cluster while a leader is killed.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -31,7 +31,7 @@ fn what_clients_of_redis_see_of_it_is_linearizable_too() {
     assert!(search.checked >= report.ops, "{search}");
 }
 
-/// Kills a leader under such a load, and starts it again.
+/// Runs a load, kills and restarts a leader meanwhile, and checks the history.
 fn load_and_check(cluster: &mut Cluster, options: LoadOptions) -> (Report, Vec<CheckReport>) {
     let path = cluster.directory().join("history");
     let options = LoadOptions {

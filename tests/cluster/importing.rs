@@ -1,4 +1,4 @@
-//! `sunstar import` and `sunstar export` with files and a mock of Redis. `tests/system/migration` tests them against real ones.
+//! Tests `sunstar import` and `export` with files and a mock of Redis. `tests/system/migration` uses real servers.
 
 mod live;
 mod logs;
@@ -21,12 +21,12 @@ const FIXTURE: &[u8] = include_bytes!("../../src/rdb/fixtures/valkey-9.rdb");
 
 const LIBRARY: &str = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
 
-/// One node that looks like a single Redis, and a connection to it.
+/// Starts one node that acts as a standalone Redis, and connects to it.
 fn start_for_redis() -> (Cluster, Connection) {
     start_redis(ONE, &["--resp-forward"])
 }
 
-/// Commands as an append-only file has them. Their words are separated by `|`.
+/// Encodes commands, whose words are separated by `|`, as in an append-only file.
 fn commands(lines: &[&str]) -> Vec<u8> {
     let encode = |line: &&str| array(&line.split('|').collect::<Vec<_>>()).into_bytes();
     lines.iter().flat_map(encode).collect()
@@ -53,7 +53,7 @@ fn follow(cluster: &Cluster, source: SocketAddr, flag: &str) -> (Process, impl F
     (import, said)
 }
 
-/// The report of an import of these bytes.
+/// Imports `bytes` as a file, and returns the JSON report.
 fn import(cluster: &Cluster, bytes: &[u8], flags: &[&str]) -> Value {
     fs::write(cluster.directory().join("in.rdb"), bytes).expect("room");
     import_from(cluster, "in.rdb", flags)

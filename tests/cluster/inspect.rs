@@ -1,4 +1,4 @@
-//! A look at what real nodes leave on their disks, and at what damage does to it.
+//! Tests `sunstar inspect` on the files of a real node, both intact and damaged.
 
 use std::fs;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn what_a_node_leaves_is_sound_until_it_is_damaged() {
     let last = groups.iter().filter_map(|group| group["last"].as_u64()).max();
     assert!(applied.is_some() && last >= applied, "{last:?} < {applied:?}");
 
-    // The payload of an early batch, which later ones call durable.
+    // The damage hits the payload of an early batch, which later batches record as durable.
     let path = directory.join("core-0/segment-0.log");
     let mut bytes = fs::read(&path).expect("its first segment");
     let batches = log["parts"][1]["batches"].as_array().expect("a table").clone();

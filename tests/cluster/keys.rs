@@ -1,4 +1,4 @@
-//! `sunstar put`, `append`, `get` and `delete` against real nodes.
+//! Tests `sunstar put`, `append`, `get` and `delete` against real nodes.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ use sunstar_testbed::{Cluster, free_address, wait_until};
 use crate::resp;
 use crate::support::{ONE, start_native, testbed};
 
-/// A command that is patient enough for a busy machine. The words of `line` are separated by single blanks.
+/// Builds a command with a timeout that suits a busy machine. Single spaces separate the words of `line`.
 fn typed(target: impl ToString + Copy, line: &[u8]) -> Command {
     let mut words = line.split(|&byte| byte == b' ').map(OsStr::from_bytes);
     let mut command = testbed().command();
@@ -84,7 +84,7 @@ fn keys_and_values_are_any_bytes() {
     }
     assert_eq!(done(&mut at(&cluster, b"get input")), b"");
 
-    // It is longer than a frame, and than a pipe holds.
+    // The value is larger than a frame and than a pipe's buffer.
     let value: Vec<u8> = (0..=250).cycle().take(3 << 20).chain(*b"\n").collect();
     let path = cluster.directory().join("value");
     fs::write(&path, &value).unwrap();

@@ -1,4 +1,4 @@
-//! Nodes die under load and come back: nothing acknowledged is lost, nothing is done twice.
+//! Tests that killing and restarting nodes under load loses no acknowledged write and repeats none.
 
 use std::time::Duration;
 
@@ -27,8 +27,8 @@ fn the_node_that_leads_most_is_killed_and_comes_back() {
     });
 }
 
-/// The failure detector knows a process that died: nobody waits for an election timeout, which is
-/// twenty times as long here as a client's patience.
+/// The failure detector notices a dead process, so failover does not wait for the election timeout, which is
+/// twenty times the client's timeout here.
 #[test]
 fn a_killed_leader_is_replaced_without_an_election_timeout() {
     let mut cluster = testbed().start_with(THREE, &["--election-timeout-ms=600000"]);
@@ -68,8 +68,8 @@ fn all_nodes_are_killed_at_once_and_come_back() {
     });
 }
 
-/// Entries that have left the leader's memory are still on its disk: no snapshot is sent of a group whose
-/// state is no smaller than they are.
+/// The leader reads evicted entries back from its disk. It sends no snapshot if the group's state is at least
+/// as large as the missing entries.
 #[test]
 fn a_node_that_was_away_for_long_is_sent_entries_from_the_disk() {
     const VALUES: usize = 60;
@@ -114,7 +114,7 @@ fn pause_a_leader(arguments: &[&str]) {
         client.put(&key, b"old").expect("a write");
         cluster.node(sleeper).pause();
         client.put(&key, b"new").expect("a write without the old leader");
-        // It lies in the sleeper's socket: the first thing it finds when it wakes, believing to lead.
+        // The paused node finds this read first when it resumes, while it still considers itself the leader.
         old.send_read(1, group, &key);
         cluster.node(sleeper).resume();
         let reply = old.receive_reply();

@@ -1,4 +1,4 @@
-//! Clusters that begin with several leaders in each group: `--lanes`.
+//! Tests clusters that start with several leaders per group (`--lanes`).
 
 use std::collections::BTreeSet;
 

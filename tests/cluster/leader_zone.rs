@@ -1,4 +1,4 @@
-//! Leaders stay in their zone while it has a member, on every core.
+//! Tests that leaders on every core stay in the leader zone while that zone has a member.
 
 use std::collections::BTreeSet;
 

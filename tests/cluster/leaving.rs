@@ -1,4 +1,4 @@
-//! Clients that close their sending half, or their whole socket, before they are answered.
+//! Tests clients that half-close or close their socket before they receive their replies.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -18,7 +18,7 @@ fn send(door: SocketAddr, commands: &str) -> TcpStream {
     stream
 }
 
-/// As `nc -N`.
+/// Sends `commands`, half-closes like `nc -N`, and returns all replies.
 fn pipe(door: SocketAddr, commands: &str) -> String {
     let (mut stream, mut replies) = (send(door, commands), String::new());
     stream.shutdown(Shutdown::Write).expect("a socket");

@@ -1,4 +1,4 @@
-//! Starting, stopping, starting again; and what must not start.
+//! Tests starting, stopping and restarting nodes, and configurations that must not start.
 
 use std::net::TcpListener;
 
@@ -43,7 +43,7 @@ fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
             let before = cluster.node(leaving).status().expect("it runs");
             let id = cluster.node(leaving).config().id;
             assert!(cluster.node(leaving).terminate().success());
-            // Nobody had to miss it: the successors led, in a later term, before it was gone.
+            // The successors already led, in a later term, before the node exited.
             for node in cluster.nodes().iter().filter(|node| node.config().id != id) {
                 let status = node.status().expect("it runs");
                 for led in before.groups().into_iter().filter(|group| group.is_leader()) {
@@ -58,7 +58,7 @@ fn a_node_that_is_asked_to_stop_hands_its_groups_over_first() {
     });
 }
 
-/// Whoever is back first leads everything, and hands over to those who ought to lead when they are back.
+/// The first nodes to restart lead all groups, and hand over when the preferred leaders return.
 #[test]
 fn leaders_are_spread_over_nodes_and_cores_again_after_all_nodes_were_down() {
     let mut cluster = testbed().start(THREE_SMP2);
@@ -158,7 +158,7 @@ fn the_addresses_are_free_again_after_a_stop() {
     }
 }
 
-/// Demands that a process with these settings ends by itself, not with success, naming the cause.
+/// Asserts that a process with these settings ends by itself, not with success, naming the cause.
 fn assert_refused(config: &NodeConfig, why: &str, named: &[&str]) {
     let mut node = Node::new(config.clone());
     node.start();

@@ -1,4 +1,4 @@
-//! `sunstar bench` against a real node.
+//! Tests `sunstar bench` against a real node.
 
 use std::process::Output;
 

@@ -1,4 +1,4 @@
-//! What an installation relies on: `check`, `generate`, `--version` and the messages to systemd.
+//! Tests the features that installations rely on: `check`, `generate`, `--version` and systemd notifications.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt;

@@ -1,9 +1,8 @@
-//! Whole clusters: real processes, real sockets, real disks. Needs nothing but the server's binary: the
-//! one that cargo builds, or the one that `SUNSTAR_TESTBED_PROGRAM` names.
+//! Tests of whole clusters with real processes, sockets and disks. They need only the server binary that
+//! cargo builds, or the one that `SUNSTAR_TESTBED_PROGRAM` names.
 //!
-//! Nothing here waits by the clock: each step waits for a condition, and a deadline, generous enough
-//! for a small machine with a slow disk, only ends what has failed. A failed test prints the ends of
-//! its nodes' logs.
+//! No test sleeps for a fixed time. Each step waits for a condition, with a timeout that is generous enough
+//! for a small machine with a slow disk. A failed test prints the tails of its nodes' logs.
 
 mod across;
 mod backup;

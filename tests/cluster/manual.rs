@@ -1,4 +1,4 @@
-//! The manual matches the program: its tables are complete, and its examples work.
+//! Tests that the manual matches the program: its tables are complete, and its examples work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -178,7 +178,7 @@ fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     }
     for (name, value) in value.as_object().into_iter().flatten() {
         let path = format!("{path}.{name}");
-        // The first is keyed by node; the second is an error, which has a table of its own.
+        // `incarnations` is keyed by node, and `trouble` is an error, which has a table of its own.
         if !["incarnations", "trouble"].contains(&name.as_str()) {
             collect_fields(&path, value, fields);
         }
@@ -186,7 +186,7 @@ fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     }
 }
 
-/// The same paths from the page: the section, an object named in a table's head, a name in its first column.
+/// Returns the field paths that the page documents, in the format of `collect_fields`.
 fn documented_fields(page: &str) -> Vec<String> {
     let mut fields = Vec::new();
     for section in page.split("\n## ") {
@@ -226,7 +226,7 @@ pub(crate) fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// What stands between each `start` and the next `end`.
+/// Returns the text between each `start` and the next `end`.
 pub(crate) fn between<'a>(text: &'a str, start: &str, end: &str) -> impl Iterator<Item = &'a str> {
     text.split(start).skip(1).filter_map(move |rest| rest.split(end).next())
 }

@@ -1,4 +1,4 @@
-//! Groups move to other nodes under load: nothing fails, nothing is in doubt, nothing is lost.
+//! Tests that groups move to other nodes under load without failed, uncertain or lost writes.
 
 use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
@@ -76,7 +76,7 @@ fn holders(cluster: &Cluster, group: u32) -> Vec<u64> {
     cluster.all().iter().filter(holds).map(|node| node.config().id).collect()
 }
 
-/// `sunstar ctl group`, asking a node; what it prints, as an error if it failed.
+/// Runs `sunstar ctl group` against a node. Returns its JSON output, as an error if the command failed.
 fn group(cluster: &Cluster, node: usize, words: &[&str]) -> Result<Value, Value> {
     let (code, json) = cluster.all()[node - 1].ctl().json(&[&["group"], words].concat());
     if code == 0 { Ok(json) } else { Err(json) }

@@ -1,5 +1,5 @@
-//! The bound on memory: writes past it are refused, reads and deletes go on, and deletes make room. What
-//! connections hold is bounded, too, and who holds most pays for it.
+//! Tests the memory limit: writes beyond it are rejected, while reads continue and deletes free memory.
+//! Connection buffers are limited too, and the largest consumer is disconnected.
 
 use sunstar::base::GroupId;
 use sunstar::client::blocking::Client;
@@ -12,7 +12,7 @@ use crate::support::{
     ONE, ONE_SMP2, RawConnection, THREE, connect, encoded, key_of, read_frame, start_native,
 };
 
-/// Of which about a hundred fill the memory that these nodes are given.
+/// A value so large that about a hundred copies fill a test node's memory.
 static VALUE: [u8; 300 << 10] = [b'v'; 300 << 10];
 
 #[test]
@@ -37,7 +37,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     for number in 0..written / 2 {
         other.delete(key(number).as_bytes()).expect("deletes go on");
     }
-    // What a follower has not applied yet does not matter: the leader has.
+    // A follower may lag here, because only the leader must have applied the deletes.
     client.put(key(0).as_bytes(), b"room again").expect("a write below the bound");
     assert_eq!(client.get(key(0).as_bytes()).expect("a read").value.unwrap(), b"room again");
     wait_until("all nodes hold less than they may", || {
@@ -47,7 +47,7 @@ fn writes_past_the_bound_are_refused_until_deletes_make_room() {
     cluster.assert_replicas_agree();
 }
 
-/// The memory is the node's, however many cores it has and wherever its groups are.
+/// The memory limit applies to the whole node, regardless of its cores and the placement of its groups.
 #[test]
 fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
     let (mut cluster, mut client) = start_native(ONE_SMP2, &["--memory=64MiB"]);
@@ -65,8 +65,8 @@ fn one_slot_gets_the_memory_of_all_cores_and_gives_it_back() {
     }
 }
 
-/// Frames that never end and replies that nobody takes, from many connections: together some ten times
-/// what the node may hold of them.
+/// Many connections send incomplete frames or leave replies unread, in total about ten times the node's limit
+/// for connection buffers.
 #[test]
 fn many_connections_hold_no_more_than_one_bound() {
     const GREEDY: usize = 96;
@@ -83,7 +83,7 @@ fn many_connections_hold_no_more_than_one_bound() {
     let mut greedy = Vec::new();
     for number in 0..GREEDY {
         let (mut connection, _) = RawConnection::greet(address, GroupId(1));
-        // It may be closed while it sends.
+        // The node may close the connection during the send.
         if number % 2 == 0 {
             let _ = connection.send(&frame[..3 * MIB]);
         } else {
@@ -100,8 +100,8 @@ fn many_connections_hold_no_more_than_one_bound() {
     assert!(core.client_buffers_bytes > core.client_buffers_max / 4, "it was not tried: {core:?}");
     assert!(cluster.node(0).log().contains("more than any other"), "the log names who was closed");
     let grown = cluster.node(0).process().resident_bytes().saturating_sub(before);
-    // Twice what buffers may hold, since they grow by doubling; a turn's replies; and what the allocator
-    // keeps of what was freed (`io/memory.rs`), for its next use, in pieces: some 170 MiB at most, as seen.
+    // The bound allows for buffers that grow by doubling, one event-loop turn's replies, and freed memory
+    // that the allocator retains (`io/memory.rs`). Up to about 170 MiB was observed.
     let tried = GREEDY / 2 * (3 + 8) * MIB;
     assert!(grown < tried as u64 / 2, "{} MiB more than before", grown >> 20);
 

@@ -1,4 +1,4 @@
-//! A group that each of three nodes leads a lane of: one after the other dies under load.
+//! Tests a group with one lane per node, while each node in turn is killed under load.
 
 use std::collections::BTreeMap;
 
@@ -33,18 +33,18 @@ fn the_other_lanes_wait_for_an_election_and_not_for_its_timeout() {
     });
 }
 
-/// Gives all slots to a group with three lanes, and demands that `disturb` loses nothing of a load.
+/// Gives all slots to a group with three lanes, and asserts that `disturb` loses nothing of a load.
 fn under_load(arguments: &[&str], disturb: impl FnOnce(&mut Cluster, &Progress)) {
     // Lanes are on cores of their own, if there are several.
     let mut cluster = testbed().start_with(THREE_SMP2, arguments);
     cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
     cluster.ctl().done(&["leave", "g1,g2,g3,g4,g5,g6", "--wait"]);
-    // As `ctl drain --wait` asks of every lane.
+    // `ctl drain --wait` sends this query for every lane.
     cluster.ctl().done(&["group", "members", "g7.1"]);
     assert_appends_survive(&mut cluster, CLIENTS, disturb);
 }
 
-/// Demands that all lanes go on while the node is dead.
+/// Asserts that all lanes go on while the node is dead.
 fn kill_and_restart(cluster: &mut Cluster, victim: usize, progress: &Progress) {
     progress.await_more("with all leaders", 20);
     let survivor = (victim + 1) % 3;
@@ -57,7 +57,7 @@ fn kill_and_restart(cluster: &mut Cluster, victim: usize, progress: &Progress) {
     cluster.bring_back(victim);
 }
 
-/// How far a node knows the lanes to be committed.
+/// Returns each lane's commit index, as one node reports it.
 fn committed(cluster: &Cluster, node: usize) -> BTreeMap<u32, u64> {
     let status = wait_for("a status", || cluster.all()[node].status());
     let lanes = status.groups().into_iter().filter(|it| GroupId(it.group).base() == GROUP);

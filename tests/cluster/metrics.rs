@@ -1,4 +1,4 @@
-//! Metrics, the overview behind the status page, and the health rules, on real nodes.
+//! Tests metrics, the overview behind the status page, and the health rules on real nodes.
 
 use std::io::Write;
 use std::net::TcpStream;

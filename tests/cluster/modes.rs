@@ -1,4 +1,4 @@
-//! Listeners for plain clients and for cluster clients.
+//! Tests the Redis listeners for plain clients and for cluster clients.
 
 use std::net::SocketAddr;
 

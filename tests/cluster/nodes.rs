@@ -1,4 +1,4 @@
-//! Nodes come and go, and groups, and slots with them: real processes, told by the command line.
+//! Tests adding and removing nodes and groups, and moving slots, with `sunstar ctl` and real processes.
 
 use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
@@ -22,7 +22,7 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     let map = sunstar(["inspect", "map", config.data_dir.to_str().unwrap()]);
     assert!(map.status.success() && String::from_utf8_lossy(&map.stdout).contains("n4"), "{map:?}");
 
-    // The same name elsewhere, or at the same addresses, while the first is up; and they under another.
+    // While n4 is up, other nodes try to join with its ID, its addresses, or both.
     let elsewhere = cluster.config_to_join(5);
     let mut in_its_place = elsewhere.clone();
     in_its_place.set("join-as", format!("{}/{}", config.peer, config.client));
@@ -165,7 +165,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
     assert_eq!(nobody.status.code(), Some(3), "{nobody:?}");
 }
 
-/// Demands that what is asked for is refused, with the reason in words and what to do about it.
+/// Asserts that a `ctl` command is rejected with `reason`, a message and a remedy.
 fn assert_refused(cluster: &Cluster, words: &[&str], reason: &str) {
     let (code, refusal) = cluster.ctl().json(words);
     assert_eq!((code, &refusal["reason"]), (1, &Value::from(reason)), "{words:?}: {refusal}");

@@ -1,4 +1,4 @@
-//! What operators and their machinery do: health checks, growing and shrinking, and waiting for a start.
+//! Tests operational tasks: health checks, growing and shrinking a cluster, and waiting for a start.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -122,7 +122,7 @@ fn checks_that_end_in_a_reset_log_no_warning() {
     await_quiet_end(cluster);
 }
 
-/// Demands that the only node has logged no warning about a connection once it has closed them all.
+/// Asserts that the only node has logged no warning about a connection once it has closed them all.
 pub(crate) fn await_quiet_end(mut cluster: Cluster) {
     assert!(cluster.node(0).terminate().success());
     let log = cluster.node(0).log();
@@ -156,11 +156,11 @@ fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
     let mut cluster = testbed().start(THREE);
     cluster.join(4, 1);
     cluster.ctl().await_health();
-    // It is stopped first, so its disk never learns of the removal.
+    // n4 is stopped first, so its disk does not record the removal.
     let mut old = cluster.remove(3);
     assert!(old.terminate().success());
     cluster.ctl().done(&["decommission", "n4"]);
-    // n3 misses the return.
+    // n3 is down while the new n4 joins.
     cluster.node(2).kill();
     let config = old.config_mut().join_through(cluster.all()[0].config().admin).clone();
     cluster.add(NodeConfig { data_dir: cluster.directory().join("new"), ..config }).start();
@@ -174,7 +174,7 @@ fn a_removed_id_joins_again_and_its_old_disk_stays_out() {
     old.assert_start_fails("an earlier n4");
 }
 
-/// Were it to found the first groups once more, it would be their only voter, and serve them empty.
+/// If the rejoining founder created the initial groups again, it would be their only voter and serve them empty.
 #[test]
 fn the_only_founder_joins_again_without_founding_anything() {
     let (mut cluster, resp) = start_with(ONE, &["--resp-forward"]);
@@ -238,7 +238,7 @@ fn a_node_has_recovered_only_when_it_has_applied_its_log() {
     cluster.kill_all();
     let node = cluster.node(0);
     node.start();
-    // Alone, it cannot know what is committed.
+    // Without its peers, the node cannot know which entries are committed.
     node.await_log("applied 0 of");
     assert!(!node.log_since_start().contains("recovered") && !node.is_ready());
     assert!(Connection::connect(resp[0]).ask("PING").contains("LOADING"));

@@ -1,4 +1,4 @@
-//! Nodes that are asked to stop, and clients that send nothing twice: what was carried out was answered.
+//! Tests that a node which shuts down gracefully answers every command that it executed. The clients never retry.
 
 use std::net::SocketAddr;
 
@@ -10,10 +10,10 @@ use sunstar_testbed::{Cluster, Progress, wait_for, work_during};
 use crate::resp::{ask_any, start_with};
 use crate::support::{RawConnection, THREE_SMP2, key_of, testbed};
 
-/// Clients at a time.
+/// The number of concurrent clients.
 const CLIENTS: usize = 12;
 
-/// What a client counted that has one command under way at a time.
+/// The counters of a client that has one command in flight at a time.
 #[derive(Debug, Default)]
 struct Count {
     /// Commands that were answered as carried out.
@@ -89,7 +89,7 @@ fn clients_that_know_no_cluster_are_answered_before_a_node_ends() {
     assert_all_answered(true);
 }
 
-/// The same in frames: appends of one byte, whose answers are lengths.
+/// Native clients append single bytes, so each reply's length counts the executed commands.
 #[test]
 fn native_clients_are_answered_before_a_node_ends() {
     let mut cluster = testbed().start(THREE_SMP2);
@@ -102,7 +102,7 @@ fn native_clients_are_answered_before_a_node_ends() {
     let keys: Vec<_> = (0..CLIENTS).map(own_key).collect();
     let append = |client: usize, progress: &Progress| {
         let (group, key) = &keys[client];
-        append_bytes(&addresses, (*group, key), client, progress)
+        append_bytes(&addresses, *group, key, client, progress)
     };
     let counts = work_during(CLIENTS, append, |progress| restart_all(&mut cluster, progress));
     for ((group, key), count) in keys.iter().zip(&counts) {
@@ -116,7 +116,8 @@ fn native_clients_are_answered_before_a_node_ends() {
 
 fn append_bytes(
     addresses: &[SocketAddr],
-    (group, key): (GroupId, &[u8]),
+    group: GroupId,
+    key: &[u8],
     client: usize,
     progress: &Progress,
 ) -> Count {

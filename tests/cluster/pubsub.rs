@@ -1,4 +1,4 @@
-//! Pub/Sub through all cores of three nodes, one of which is killed.
+//! Tests Pub/Sub through all cores of three nodes, one of which is killed.
 
 use std::net::SocketAddr;
 

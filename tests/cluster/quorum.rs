@@ -1,4 +1,4 @@
-//! A majority is lost for good: what a survivor can be made to do, and what it refuses.
+//! Tests `recover-quorum` on a survivor after the permanent loss of a majority.
 
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Cluster, Node, wait_for, wait_until};
@@ -12,7 +12,7 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     let mut cluster = testbed().start(THREE_SMP2);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 8, |progress| progress.await_more("at first", 20));
-    // Then the survivor has all that was acknowledged.
+    // Once the replicas agree, the survivor has every acknowledged write.
     cluster.assert_replicas_agree();
     let config = cluster.node(0).config().clone();
     let arguments = ["--group=all", "--voters=n1", FORCE];
@@ -49,8 +49,8 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
 }
 
-/// By the map of the first start they are two of three. They begin no group, and become members by the
-/// survivor's leave.
+/// Restarts the two wiped nodes. Although they are a majority of the initial map, they must create no group,
+/// and become members only when the survivor admits them.
 fn two_blank_nodes_come_back(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     for node in &cluster.all()[1..] {

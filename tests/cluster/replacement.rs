@@ -1,4 +1,4 @@
-//! A node loses its data directory under load, and comes back in its own place.
+//! Tests replacing a node that loses its data directory under load.
 
 use std::process::Output;
 
@@ -10,7 +10,7 @@ use crate::support::{THREE, THREE_SMP2, restart_wiped, testbed, version_max};
 
 const CLIENTS: usize = 6;
 
-/// Nobody can say that all is done for a node that is down: it may be about to call with another disk.
+/// Asserts that the replacement of a down node is not reported as done, since it may return with another disk.
 fn assert_not_done_while_down(cluster: &mut Cluster, position: usize) {
     cluster.node(position).kill();
     let name = format!("n{}", position + 1);
@@ -22,7 +22,7 @@ fn assert_not_done_while_down(cluster: &mut Cluster, position: usize) {
     cluster.bring_back(position);
 }
 
-/// Waits until a node says that it refuses `refused`; returns how it names it.
+/// Waits until the node at `by` rejects node `refused`, and returns the rejected incarnation.
 fn await_refusal(cluster: &Cluster, by: usize, refused: u64) -> String {
     wait_for("the wiped node is refused by name", || {
         let status = cluster.all()[by].status().expect("it runs");
@@ -68,7 +68,7 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
             progress.await_more("without it", 10);
             let unknown = replace(cluster, 0, "n2", &["--incarnation=00000000000000aa"]);
             assert_eq!(said(&unknown)["reason"], "invalid", "no such one is there");
-            // The first time whoever asked gives up at once; another asks another node.
+            // In the first round, one command starts the replacement without waiting, and another node is asked next.
             if round == 0 {
                 assert!(replace(cluster, 2, "n2", &["--no-wait"]).status.success());
             }
@@ -76,7 +76,7 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
             assert_replaced(&replace(cluster, 2, "n2", &[]));
             cluster.await_leaders();
             progress.await_more("with it", 10);
-            // Its vote is needed now.
+            // Without n1, every quorum needs the replaced node's vote.
             cluster.node(0).kill();
             progress.await_more("thanks to it", 20);
             cluster.bring_back(0);
@@ -86,7 +86,7 @@ fn a_wiped_node_is_refused_until_it_is_replaced_and_then_votes_again() {
     });
 }
 
-/// The number of groups is by default that of the machine where a cluster begins, and names the cluster.
+/// The default group count depends on the founding machine, and is part of the cluster's identity.
 #[test]
 fn a_replacement_may_have_another_number_of_cores() {
     let mut cluster = testbed().start(THREE);
@@ -99,7 +99,7 @@ fn a_replacement_may_have_another_number_of_cores() {
         cluster.await_leaders();
     }
     cluster.assert_replicas_agree();
-    // Who insists on another number is told the right one.
+    // A node with a different explicit group count fails, and logs the correct one.
     let node = cluster.node(2);
     node.config_mut().set("groups", 24);
     restart_wiped(node);
@@ -127,7 +127,7 @@ fn a_node_that_was_down_when_another_was_replaced_learns_of_it() {
     });
 }
 
-/// Before version 6 the groups wait for the command, which makes each state last.
+/// Before cluster version 6, groups wait for `ctl member replace`, so each intermediate state persists.
 #[test]
 fn a_volume_that_returns_to_groups_which_have_put_it_out_votes_again() {
     for version in [5, sunstar::base::ClusterVersion::NEWEST.0] {

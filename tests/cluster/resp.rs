@@ -1,4 +1,4 @@
-//! Clients of Redis: on one node, and on three while a leader is killed.
+//! Tests Redis clients on one node, and on three nodes while a leader is killed.
 
 use std::net::SocketAddr;
 
@@ -7,12 +7,12 @@ use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
 
 use crate::support::{ONE, ONE_SMP2, STEADY, THREE, THREE_SMP2, testbed};
 
-/// A cluster whose leaders stay and whose nodes listen for clients of Redis, and where.
+/// Starts a cluster with stable leaders and Redis ports. Also returns the addresses of those ports.
 pub(crate) fn start(shape: Shape, forward: bool) -> (Cluster, Vec<SocketAddr>) {
     start_with(shape, &[STEADY, &format!("--resp-forward={forward}")])
 }
 
-/// The same with only these arguments.
+/// Starts a cluster with Redis ports, without automatic placement, and with `arguments`.
 pub(crate) fn start_with(shape: Shape, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
     testbed().start_resp(shape, &[&["--auto-placement=false"], arguments].concat())
 }
@@ -46,7 +46,7 @@ fn read(redis: &mut Connection, key: &str) -> String {
     value
 }
 
-/// Waits until the client is told to forget a key, or all.
+/// Waits for an invalidation of `key` or of all keys.
 fn await_change(redis: &mut Connection, key: &str) {
     let told = [format!("invalidate {key}"), "invalidate nil".to_owned()];
     while !told.contains(&redis.receive().expect("it is told in time").to_string()) {}
@@ -81,7 +81,7 @@ fn a_client_may_write_its_whole_pipeline_before_it_reads() {
     assert!((0..COUNT).all(|_| redis.receive().expect("a reply").to_string() == value));
 }
 
-/// The cores of the node that it is connected to, and those of the nodes that lead, have it told.
+/// Invalidations travel from the leaders' cores through the cores of the client's node.
 #[test]
 fn who_keeps_copies_is_told_when_they_change() {
     let (_cluster, doors) = start(THREE_SMP2, true);
@@ -106,8 +106,7 @@ fn who_keeps_copies_is_told_when_they_change() {
     }
 }
 
-/// Asks node after node until one carries the command out, as clients of a cluster do: one that names
-/// another did not.
+/// Tries node after node until one executes the command. A node that redirects has not executed it.
 pub(crate) fn ask_any(doors: &[SocketAddr], command: &str) -> String {
     wait_for(&format!("{command} is carried out"), || {
         doors.iter().find_map(|door| {
@@ -151,7 +150,7 @@ fn a_node_names_who_leads_and_the_others_take_over() {
     }
 }
 
-/// Clients stay with the node that they came to: it names nobody else.
+/// Each node leads a lane, so none redirects its clients.
 #[test]
 fn each_leader_of_a_group_with_several_takes_commands() {
     let (cluster, doors) = start(THREE, false);
@@ -177,7 +176,7 @@ fn a_node_that_forwards_serves_every_slot() {
     assert_eq!(redis.ask("CLUSTER INFO"), "-ERR This instance has cluster support disabled");
 }
 
-/// Of two clients that read the same and write what follows from it, one is told that it came too late.
+/// Two clients read the same value and write its successor. The later transaction must abort.
 #[test]
 fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
     let (_cluster, doors) = start(THREE, true);
@@ -189,7 +188,7 @@ fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
             client.ask("GET {n}count").parse().unwrap_or(0)
         });
         assert_eq!(read, [carried_out; 2]);
-        // Each of them is first now and then.
+        // The clients take turns to be first.
         let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
         let replies = order.map(|client| {
             let set = format!("SET {{n}}count {}", read[client] + 1);
@@ -202,8 +201,8 @@ fn a_transaction_is_carried_out_only_if_nothing_watched_has_changed() {
     assert_eq!(clients[0].ask("MGET {n}count {n}total"), "40 40");
 }
 
-/// What a library sends again behind its user's back, here to every node, and after the one is killed that
-/// carried it out.
+/// Imitates a library's hidden retries: a command is resent to every node, also after the node that executed
+/// it is killed.
 #[test]
 fn what_is_sent_again_with_once_happens_once() {
     let (mut cluster, doors) = start(THREE, true);
@@ -222,7 +221,7 @@ fn what_is_sent_again_with_once_happens_once() {
     }
 }
 
-/// Whichever core a client has come to.
+/// `CLIENT` commands and `maxclients` cover the connections of all cores.
 #[test]
 fn a_node_answers_for_the_clients_of_all_its_cores() {
     let (_cluster, doors) = start(ONE_SMP2, false);

@@ -1,4 +1,4 @@
-//! The cores' loop, on epoll, and with and without the features of newer kernels.
+//! Tests the event loop on epoll, and on `io_uring` with and without the features of newer kernels.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use sunstar_testbed::{Node, wait_until};
 use crate::resp::{start, start_connected};
 use crate::support::{ONE, ONE_SMP2, THREE_SMP2, connect, set_each, testbed};
 
-/// The default, which the testbed turns off.
+/// The flag that zeroes log segments. That is the server's default, but the testbed turns it off.
 const ZEROS: &str = "--zero-log-segments=true";
 
 #[test]
@@ -95,7 +95,7 @@ fn a_turn_takes_about_one_system_call() {
     (0..500).for_each(|_| _ = redis.ask("INCR n"));
     let after = counts();
     let (calls, turns) = (after[0] - before[0], after[1] - before[1]);
-    // Ticks add some, and an old kernel a read for each command.
+    // Ticks add some system calls, and an old kernel adds a read for each command.
     assert!(turns >= 1_000, "{turns} turns");
     assert!((turns..3 * turns).contains(&calls), "{calls} calls in {turns} turns");
 }

@@ -1,4 +1,4 @@
-//! A disk that rots while its node is down: the node comes back, says so, and is repaired under load.
+//! Tests that a node whose log was damaged while it was down restarts, reports the damage and is repaired.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -26,7 +26,7 @@ fn a_damaged_log_is_repaired_under_load() {
         wait_until("it is repaired", || is_certain(cluster.node(victim)));
         assert!(cluster.node(victim).log().contains("the log is damaged"));
         progress.await_more("after that", 20);
-        // The damage is still there; what it cost is not.
+        // The damaged batch is still on disk, but the lost entries have been restored.
         cluster.node(victim).restart();
         wait_until("it is certain", || is_certain(cluster.node(victim)));
         progress.await_more("once more", 20);
@@ -62,7 +62,7 @@ fn a_single_node_that_has_lost_its_logs_end_waits_until_the_loss_is_accepted() {
     let node = cluster.node(0);
     client_of(node).put(b"early", b"kept").expect("a write");
     client_of(node).put(b"late", LATE).expect("a write");
-    // The stop marks the last write, however young it is.
+    // A graceful stop records the last write in the log-end marker, however recent that write is.
     assert!(node.terminate().success());
     zero_from(node.config(), late_batch(node.config()).0);
     let report = testbed().command().args(["inspect", "log"]).arg(&node.config().data_dir).output();
@@ -111,7 +111,7 @@ fn is_certain(node: &Node) -> bool {
     status.groups().iter().all(|group| group.doubt.is_none() && group.leader.is_some())
 }
 
-/// One bit, in the header of a batch in the middle of what was written.
+/// Flips one bit in the header of a batch in the middle of the log.
 fn damage_a_batch(config: &NodeConfig) {
     let path = first_segment(config);
     let bytes = fs::read(&path).expect("the first segment");

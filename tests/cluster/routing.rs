@@ -1,4 +1,4 @@
-//! A request that reaches the wrong core or the wrong node is answered correctly all the same.
+//! Tests requests that reach the wrong core or the wrong node.
 
 use sunstar::base::{GroupId, Sequence};
 use sunstar::wire::client::{Outcome, Status};
@@ -53,7 +53,7 @@ fn a_command_through_the_wrong_core_is_executed_once() {
         await_service(&mut connection, group, &key);
         let session = connection.open_session(1, group).session;
         for request in 2..5 {
-            // The same sequence again and again: a client that lost the replies.
+            // The sequence number repeats, as with a client that lost the replies.
             let reply =
                 connection.append(request, (group, session, Sequence(1)), &key, b"once").unwrap();
             assert_eq!((reply.outcome, reply.status), (Outcome::Ok, Some(Status::Ok)));
@@ -75,7 +75,7 @@ fn what_a_node_does_not_own_it_refuses_by_name() {
     assert_eq!((reply.outcome, reply.status), (Outcome::Ok, Some(Status::NotFound)));
 }
 
-/// A group serves its slots from the entry of its log on that holds its first map: a moment after it leads.
+/// Waits until a group serves its slots, which it does once it has applied its first shard map.
 fn await_service(connection: &mut RawConnection, group: GroupId, key: &[u8]) {
     wait_until("the group serves its slots", || {
         let reply = connection.read(0, group, key);

@@ -1,4 +1,4 @@
-//! What the cluster stores for Redis clients, and what their tools fetch, on nodes of several cores.
+//! Tests cluster-wide Redis settings, and commands that Redis tools use, on multi-core nodes.
 
 use std::fs;
 

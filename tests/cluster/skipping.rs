@@ -1,4 +1,4 @@
-//! A command ends every replica: the way out that `docs/recovery.md` gives.
+//! Tests the procedure of `docs/recovery.md` for a command that crashes every replica.
 
 use sunstar::base::Slot;
 use sunstar::base::call::call_of;
@@ -13,7 +13,7 @@ use crate::support::{ONE, connect, restart_wiped, testbed};
 
 const FLAG: &str = "skip-commands";
 
-/// Only builds with debug assertions make mistakes.
+/// Planted bugs exist only in builds with debug assertions.
 #[cfg(debug_assertions)]
 mod planted {
     use std::collections::BTreeSet;
@@ -66,7 +66,7 @@ mod planted {
         assert_eq!([before, after], [":1\r\n", ":2\r\n"]);
         cluster.assert_replicas_agree();
 
-        // All, and then a new replica, start without the setting and with the bug.
+        // All nodes, and then a new replica, start with the planted bug but without `--skip-commands`.
         restart_without_skipping(cluster);
         restart_wiped(cluster.node(2));
         cluster.all()[0].ctl().done(&["member", "replace", "n3"]);
@@ -84,7 +84,7 @@ mod planted {
         let mut client = Client::connect(targets, options).expect("it serves");
         hold(&mut client, &transaction(1, 3_600_000), "b");
         let lines = [
-            // More work than a slice allows.
+            // These commands need more work than one execution slice allows.
             "SETRANGE {a}long 8000000 secret",
             "BITCOUNT {a}long",
             "DEL {a}long",
@@ -150,7 +150,7 @@ fn a_committed_transaction_outlasts_the_skipping_of_its_run() {
         (first..first + 4).map(move |position| id_of(index, position, timestamp, Some(1)))
     });
     skip(&mut cluster, &ids.collect::<Vec<_>>().join(","));
-    // The node ends a later transaction, and so has had its chance with this one.
+    // Once the node has resolved a later transaction, it has also tried to finish the committed one.
     let mut client = connect(&cluster);
     hold(&mut client, &transaction(2, 0), "c");
     assert_eq!(client.get(b"c").expect("it is released").value, None);
@@ -179,7 +179,7 @@ fn an_atomic_batch_is_skipped_whole_and_the_id_of_another_log_skips_nothing() {
     assert_eq!(redis.ask("MGET {k}1 {k}2 {k}3 {k}4"), "nil nil nil v");
 }
 
-/// Steps 4 and 5 of the manual.
+/// Restarts all nodes with `--skip-commands`, and waits for snapshots (steps 4 and 5 of the manual).
 fn skip(cluster: &mut Cluster, ids: &str) {
     cluster.set(FLAG, ids);
     cluster.start_all();

@@ -1,15 +1,15 @@
-//! Starts on a machine that has other things to do, and where too little is allowed.
+//! Tests starting nodes on a busy machine and under tight resource limits.
 
 use sunstar_testbed::machine::or_stand_aside;
 use sunstar_testbed::{Progress, Shape, wait_until, work_during};
 
 use crate::support::{ONE, testbed};
 
-/// Threads that never rest.
+/// The number of threads that spin to load the CPUs.
 const BUSY: usize = 4;
 
-/// How many starts there are: a few, or what `SUNSTAR_TESTBED_STARTS` says. Once, one in three hundred had a core that slept
-/// for ever.
+/// Returns the number of starts: `SUNSTAR_TESTBED_STARTS`, or 5. A core that hangs at startup may show in
+/// only one of three hundred.
 fn starts() -> usize {
     std::env::var("SUNSTAR_TESTBED_STARTS").map_or(5, |text| text.parse().expect("a number"))
 }
@@ -26,12 +26,12 @@ fn a_node_starts_and_stops_beside_busy_threads() {
         for start in 1..=starts() {
             let node = cluster.node(0);
             node.start();
-            // Half of them are stopped wherever they are.
+            // Every second start is stopped without waiting for readiness.
             if start % 2 == 1 {
                 wait_until(&format!("start {start}: it is ready"), || node.is_ready());
             }
             let status = node.terminate();
-            // Before it watches for signals the system ends it.
+            // SIGTERM kills a node that has not installed its signal handlers yet.
             assert!(status.success() || start % 2 == 0, "start {start}: {status}");
             if start % 100 == 0 {
                 println!("{start} starts");
@@ -40,7 +40,7 @@ fn a_node_starts_and_stops_beside_busy_threads() {
     });
 }
 
-/// Starts a node with a limit of the shell's; what it said if it ended, or nothing if it serves.
+/// Starts a node under a shell `ulimit`. Returns its log if it exits, or `None` if it becomes ready.
 fn start_with_limit(limit: &str) -> Option<String> {
     let mut cluster = testbed().prepare(ONE);
     let node = cluster.node(0);
@@ -57,7 +57,7 @@ fn start_with_limit(limit: &str) -> Option<String> {
 #[test]
 fn what_a_limit_forbids_is_named_and_not_tried_for_ever() {
     assert_eq!(start_with_limit("ulimit -l 0"), None, "it falls back to epoll");
-    // That is enough for a node, but some kernels count the rings of all processes of a user against it.
+    // 64 KiB suffice for a node, but some kernels count the rings of all of a user's processes against it.
     if let Some(said) = start_with_limit("ulimit -l 64; export SUNSTAR_REACTOR_IO_BACKEND=io_uring")
     {
         assert!(said.lines().count() < 5, "{said}");

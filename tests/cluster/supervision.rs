@@ -1,4 +1,4 @@
-//! A cluster that looks after itself: zones, repair, balance and scheduled backups, with real nodes.
+//! Tests automatic supervision on real nodes: zones, repair, balancing and scheduled backups.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::support::{
     ONE, THREE, THREE_SMP2, items, restart_wiped, set_each, testbed, version_max,
 };
 
-/// A node for each letter, which names its zone.
+/// Starts one node per letter of `zones`, in the zone that the letter names.
 fn in_zones(zones: &str, arguments: &[&str]) -> (Cluster, Connection) {
     let mut cluster = testbed().prepare(Shape { nodes: zones.len(), smp: 1 });
     let doors = cluster.serve_resp();

@@ -1,4 +1,4 @@
-//! The native clients' transactions, on real nodes with three groups.
+//! Tests the native clients' transactions on real nodes with three groups.
 
 mod runtime;
 
@@ -19,7 +19,7 @@ const ACCOUNTS: [&[u8]; 3] = [b"a", b"b", b"c"];
 
 type Outcome<T> = Result<T, TransactionError>;
 
-/// No node has a Redis port.
+/// Starts a cluster without Redis ports.
 fn start(nodes: usize) -> Cluster {
     let mut cluster = testbed().prepare(Shape { nodes, smp: 1 });
     launch(&mut cluster);
@@ -120,7 +120,7 @@ fn a_closure_runs_again_if_what_it_read_has_changed() {
     let cluster = start(1);
     let (mut client, mut other) = (connect(&cluster), connect(&cluster));
 
-    // Write skew, across groups and in one slot: each leaves only if the other stays.
+    // Write skew, across groups and in one slot: each client deletes its key only if the other key exists.
     for [mine, theirs] in [[&b"a"[..], b"b"], [b"{t}a", b"{t}b"]] {
         let leave = |tx: &mut Transaction<'_>, own: &[u8]| {
             let may = tx.get(mine)?.is_some() && tx.get(theirs)?.is_some();
@@ -140,7 +140,7 @@ fn a_closure_runs_again_if_what_it_read_has_changed() {
         assert_eq!(value_of(&mut client, mine), 1);
     }
 
-    // An absent key that came and went, for a transaction that writes and for one that does not.
+    // An absent key is created and deleted concurrently, under a writing and a read-only transaction.
     for writes in [true, false] {
         let mut is_first = true;
         let committed = client.transaction(|tx| {
@@ -157,7 +157,7 @@ fn a_closure_runs_again_if_what_it_read_has_changed() {
         assert_eq!((committed.unwrap().attempts, value_of(&mut client, b"c")), (2, 1));
     }
 
-    // An error that rests on values of different moments is not passed on. The next one is, and nothing is written.
+    // An error based on inconsistent reads causes a retry. The next error is returned, and nothing is written.
     let mut runs = 0;
     let failed = client.transaction(|tx| {
         let a = number(tx.get(b"a")?);
@@ -260,7 +260,7 @@ fn the_runtime_neutral_client_retries_and_commits() {
     assert_eq!(ACCOUNTS.map(|key| value_of(&mut client, key)), [5, 6, 7]);
 }
 
-/// What a client sends to hold the slot of `b` for a write, with its home at `a`.
+/// Returns the call that locks the slot of `b` for a write, with the slot of `a` as the primary slot.
 fn hold() -> Vec<u8> {
     let home = Slot::of_key(b"a");
     let transaction =

@@ -1,6 +1,6 @@
-//! Clients that repeat each command on other members until it is answered, and the history of what they were told.
+//! Clients that retry each command on other members until it is answered, and record the history of results.
 //!
-//! One thread types for all clients and takes their answers, while the processes work concurrently. It numbers these
+//! One thread sends all commands and reads the replies, while the processes work concurrently. It numbers these
 //! events, and the numbers are the history's time. All attempts of a command make one record, so no outcome stays unknown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,9 +12,9 @@ use sunstar_testbed::wait::TIMEOUT;
 
 use crate::cluster::Cluster;
 
-/// All clients use one key for so many events, and then the next, so that values stay short.
+/// The number of events after which all clients switch to the next key, so that values stay short.
 const EVENTS_PER_KEY: u64 = 400;
-/// One in so many answers is thrown away. Faults alone seldom make a client repeat an append that has run.
+/// The odds (one in N) that a reply is discarded. Faults alone seldom make a client retry an append that has run.
 const LOSS_ODDS: u32 = 8;
 
 pub(crate) struct Clients {
@@ -34,7 +34,7 @@ pub(crate) struct Clients {
 
 struct Session {
     id: String,
-    /// The command that has no answer yet, with its line.
+    /// The unanswered command, with its console line.
     command: Option<(Begun, String)>,
     last_node: u64,
     /// Whether an attempt waits at `last_node`.
@@ -43,7 +43,7 @@ struct Session {
 
 #[derive(Default)]
 struct Console {
-    /// Who waits for each line that is not answered yet, oldest first.
+    /// The sender of each unanswered line, oldest first.
     askers: VecDeque<Asker>,
     /// The answer to the test's last line.
     reply: Option<String>,

@@ -88,7 +88,7 @@ impl Group {
         self.recover();
     }
 
-    /// The node passes its commands on after the partition, when their clients have long repeated them.
+    /// Partitions a busy node, which forwards its commands after the partition, long after their clients retried them.
     fn cut_off_amid_commands(&mut self, node: u64) {
         println!("cutting {node} off amid commands");
         self.network.set_cut_off(node, true);
@@ -98,7 +98,7 @@ impl Group {
         self.recover();
     }
 
-    /// The node may still believe that it leads. A success would also show that the partition leaks.
+    /// Asserts that a partitioned node, which may still act as leader, serves no read. This also detects a leaky partition.
     fn cut_off_and_read(&mut self, node: u64) {
         println!("cutting {node} off, and reading there");
         self.clients.rest(node);
@@ -146,7 +146,7 @@ impl Group {
         self.clients.work(&[OLD, NEW].concat(), 1);
         self.clients.work(&NEW, 1);
         self.clients.ask(NEW[0], &format!("members {}", self.network.members(&NEW)));
-        // The answer promises that the leavers can be switched off at once.
+        // A successful reply guarantees that the removed members can be shut down at once.
         self.clients.kill(&OLD);
         self.members = NEW;
         self.recover();
@@ -251,7 +251,7 @@ impl Group {
     }
 }
 
-/// A number in the answer to `metrics`.
+/// Parses the metric `name` from the reply to `metrics`.
 fn figure(metrics: &str, name: &str) -> u64 {
     let field = metrics.split(", ").find_map(|it| it.strip_prefix(name)?.strip_prefix(": "));
     field.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {name} in {metrics}"))

@@ -1,4 +1,4 @@
-//! The map on disk as the reader of `docs/raft-disk.md` gets it: real processes, with default settings and TLS.
+//! Tests the on-disk map example of `docs/raft-disk.md` in real processes, with default settings and TLS.
 //!
 //! `faults` is the test. `cluster` runs the processes, `network` stands between them, and `clients` records what they answer.
 

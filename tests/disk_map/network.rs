@@ -23,7 +23,7 @@ pub(crate) struct Network {
 
 type Hosts = BTreeMap<u64, Host>;
 
-/// What the test tells the proxies' threads about a node.
+/// The state of a node that the test shares with the proxy threads.
 #[derive(Default)]
 struct Host {
     pid: AtomicU32,
@@ -48,12 +48,12 @@ impl Network {
         Self { proxies: nodes.iter().map(proxy).collect(), hosts }
     }
 
-    /// Where the others reach a node.
+    /// Returns the proxy address at which peers reach `node`.
     pub(crate) fn address(&self, node: u64) -> String {
         self.proxies[&node].address().to_string()
     }
 
-    /// These nodes as a list of members.
+    /// Formats `nodes` as a member list.
     pub(crate) fn members(&self, nodes: &[u64]) -> String {
         let member = |&node| format!("{node}={}", self.address(node));
         nodes.iter().map(member).collect::<Vec<_>>().join(",")
@@ -69,7 +69,7 @@ impl Network {
     }
 }
 
-/// Holds the bytes back while either end is cut off. As in a real partition, nobody is told, and they arrive afterwards.
+/// Forwards bytes. As in a real partition, they are silently delayed while either end is cut off.
 fn copy_while_linked(mut from: &TcpStream, mut to: &TcpStream, ends: [&Host; 2]) -> io::Result<()> {
     let is_linked = || ends.iter().all(|end| !end.is_cut_off.load(SeqCst));
     let mut buffer = vec![0; 64 << 10];

@@ -1,9 +1,8 @@
-//! After a storm: what works again must make itself felt, within ten election timeouts.
+//! Liveness checks after a storm (a run with random faults): the group must progress within ten election timeouts.
 //!
-//! First one node may stay away, if the others can do without it: stopped, cut off, or heard but
-//! deaf. They must go on. Then everything works, and all members must have the same log with
-//! something new in it, under a leader that belongs to the group, with nobody left without an
-//! answer; and with a shared failure detector the group falls silent.
+//! First, the group must progress while one dispensable node is stopped or partitioned. Then all faults end: every
+//! member must apply a new entry under a leader from the group, every request must be answered, and with a shared
+//! failure detector the group must become quiescent.
 
 use sunstar_base::{Index, Micros, NodeId, Term};
 use sunstar_raft::{Configuration, Raft};
@@ -14,8 +13,8 @@ use crate::storm::Storm;
 /// How long a group whose faults have ended may take, in election timeouts of the slowest clock.
 const PATIENCE: u64 = 10;
 
-/// The same without pre-vote: candidates that cannot win keep raising the term, and where one voter
-/// is away and another alone has the longest log, it is chance when that one is heard.
+/// The recovery limit without pre-vote, in election timeouts. Hopeless candidates keep raising the term, so if one
+/// voter is down and only one has the longest log, its election is a matter of chance.
 const PATIENCE_WITHOUT_PRE_VOTE: u64 = 40;
 
 impl Storm {
@@ -23,10 +22,10 @@ impl Storm {
         let doubters = self.in_doubt();
         if !doubters.is_empty() {
             self.repair(None);
-            // Where nobody was ever in a term, all are to meet first.
+            // If no node has entered a term yet, all nodes must first contact each other.
             let begun = self.world.nodes.iter().any(|node| node.disk.term() > Term(0));
             if begun && !self.somebody_can_win(&doubters) {
-                // The others wait for one who waits for them: an operator's turn.
+                // The nodes wait for each other, which only an operator can resolve.
                 return self.world.laws.tally.count("groups without enough that are certain");
             }
         }
@@ -54,7 +53,7 @@ impl Storm {
         }
     }
 
-    /// A silent group must notice that its leader is gone, or has come back as another.
+    /// Checks that a quiescent group notices when its leader is isolated or restarts.
     fn lose_the_quiet_leader(&mut self) {
         let Some(at) = self.world.leader() else { return };
         let leader = self.world.nodes[at].id;
@@ -72,7 +71,7 @@ impl Storm {
         }
     }
 
-    /// Cuts a node off, or not quite.
+    /// Crashes a node, or cuts its links in one or both directions.
     fn send_away(&mut self, away: NodeId) {
         self.world.cuts.clear();
         self.repair(Some(away));
@@ -82,8 +81,7 @@ impl Storm {
             1 => self.world.isolate(at, true, true),
             2 => self.world.isolate(at, false, true),
             _ => {
-                // Deaf, it steps down as leader with check-quorum only, and as candidate leaves the
-                // others in peace with pre-vote only.
+                // A node that only sends needs check-quorum to step down, and pre-vote not to disrupt the others.
                 let config = &self.world.nodes[at].config;
                 let silent = !(config.check_quorum && config.pre_vote);
                 self.world.isolate(at, true, silent);
@@ -91,7 +89,7 @@ impl Storm {
         }
     }
 
-    /// Something new gets committed and applied by all members but one that is away.
+    /// Runs until all members except `away` have applied a new entry.
     fn progress(&mut self, away: Option<NodeId>) {
         let begun = self.world.now;
         let mut target = Index::ZERO;
@@ -101,7 +99,7 @@ impl Storm {
                 return false;
             }
             let proposed = storm.world.propose(leader, "end").expect("a leader is up");
-            // A transfer that is still under way is given up before long.
+            // A leadership transfer in progress rejects the proposal, but soon times out.
             proposed.inspect(|&(_, index)| target = index).is_ok()
         });
         self.run_until(|storm| {
@@ -113,7 +111,7 @@ impl Storm {
         self.world.laws.tally.at_most("longest until progress, ms", millis);
     }
 
-    /// Lets everything happen in order until it is done.
+    /// Delivers messages in order and advances time until `done` returns true.
     fn run_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         let slowest = self.world.nodes.iter().map(|node| node.clock_rate).min();
         let config = &self.world.nodes[0].config;
@@ -129,7 +127,7 @@ impl Storm {
             if done(self) {
                 return;
             }
-            // In a group that is silent nobody wants to be woken.
+            // A quiescent group has no timers.
             let wake = self.world.next_wake().unwrap_or(end);
             self.world.now = self.world.now.max(wake);
             let states = self.world.states();
@@ -181,9 +179,9 @@ impl Storm {
         all.all(|members| can_do_without(members, away))
     }
 
-    /// Whether a voter other than those `away` could be elected without them. Mostly; but a joint
-    /// configuration that never got far may name as voter a learner that a later leader, now away,
-    /// sent more to, and that learner may not stand itself.
+    /// Returns whether a voter could be elected without the nodes in `away`. This can fail if an abandoned joint
+    /// configuration promotes a learner that has a longer log from a later, absent leader, but may not campaign
+    /// itself.
     fn somebody_can_win(&self, away: &[NodeId]) -> bool {
         let here = || self.world.nodes.iter().filter(|node| !away.contains(&node.id));
         let replicas = || here().filter_map(|node| Some((node.id, node.raft.as_ref()?)));

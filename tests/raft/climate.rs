@@ -1,24 +1,23 @@
-//! What is special about one storm: each draws its own group, settings and probabilities, so that
-//! some storms are all crashes and others all elections, and what only shows when something else
-//! never happens is found too ("swarm testing", Groce et al., ISSTA 2012).
+//! The random parameters of a storm (a run with random faults): its group, settings and event probabilities. Varying
+//! them also finds bugs that need some event to be absent ("swarm testing", Groce et al., ISSTA 2012).
 
 use sunstar_base::{Micros, NodeId};
 use sunstar_raft::{Configuration, Lease, RaftConfig};
 
 use crate::world::World;
 
-/// What can happen in a storm.
+/// A kind of random event in a test run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A message arrives, is lost, or arrives and stays in flight.
     Message,
-    /// A message arrives that was on its way for long.
+    /// A long-delayed message arrives.
     LateMessage,
     /// The oldest write of a node is durable.
     Write,
-    /// A state machine takes some entries in.
+    /// A state machine applies some entries.
     Apply,
-    /// A completion is reported that was held back.
+    /// A delayed write completion is reported.
     Completion,
     /// Time passes.
     Time,
@@ -26,7 +25,7 @@ pub(crate) enum Event {
     /// A command is submitted anywhere, and its outcome awaited.
     Submit,
     Read,
-    /// A failure detector speaks: late as it happens, and sometimes wrongly.
+    /// A failure detector reports a peer's state, late and sometimes wrongly.
     Detect,
     /// A node takes a snapshot.
     Snapshot,
@@ -34,7 +33,7 @@ pub(crate) enum Event {
     SnapshotMoves,
     /// A node takes applied entries out of memory.
     Evict,
-    /// A leader's disk gives entries back, or says that they are gone.
+    /// A leader's disk returns the requested entries, or reports them missing.
     EntriesRead,
     /// A link breaks and comes up again.
     Reset,
@@ -50,11 +49,11 @@ pub(crate) enum Event {
     Transfer,
     /// The leader changes the members.
     Reconfigure,
-    /// A node is told to stand.
+    /// A node is told to start an election.
     Campaign,
 }
 
-/// How often each happens in a storm of no special kind; and whether every storm has it.
+/// Each event with its default weight, and whether every run includes it.
 const EVENTS: &[(Event, u32, bool)] = &[
     (Event::Message, 800, true),
     (Event::LateMessage, 10, true),
@@ -89,20 +88,20 @@ pub(crate) struct Climate {
     pub(crate) steps: u32,
     /// How many messages move at once.
     pub(crate) haste: u8,
-    /// Of a hundred messages so many come out of order, are lost, come twice, take very long.
+    /// The percentages of messages that are reordered, lost, duplicated and delayed (this field and the next three).
     pub(crate) reordered: u8,
     pub(crate) lost: u8,
     pub(crate) doubled: u8,
     pub(crate) late: u8,
-    /// Whether the group's first start has yet to come.
+    /// Whether the voters start with blank disks.
     pub(crate) begins_blank: bool,
-    /// Of a hundred restarts so many find that the disk has lost something.
+    /// The percentage of restarts at which the disk has lost data.
     pub(crate) forgetful: u8,
-    /// How much time passes at once, at most.
+    /// The longest step of the clock.
     pub(crate) pause: Micros,
-    /// Bytes of a proposal, at most.
+    /// The size limit of a proposal, in bytes.
     pub(crate) payload: usize,
-    /// Entries kept before a snapshot, at most.
+    /// The limit on the entries that are kept behind a snapshot.
     pub(crate) trailing: u64,
 }
 
@@ -139,7 +138,7 @@ impl Climate {
     }
 }
 
-/// In quarters of the usual: what is not always there may be absent, or four times as frequent.
+/// Draws an event's weight, in quarters of `usual`. An optional event may be absent or four times as frequent.
 fn weight(random: &mut fastrand::Rng, usual: u32, always: bool) -> u32 {
     if always {
         return usual * *pick(random, &[2, 4, 4, 8]);
@@ -181,8 +180,7 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
         uncommitted_bytes_max: *pick(random, &[300, 64 << 20, 64 << 20]),
         ..world.nodes[0].config.clone()
     };
-    // Safety must not depend on clocks that go at the same pace, not even with leases: beyond what
-    // they allow for there are none.
+    // Safety must not depend on equal clock rates. A lease must not be used if the drift exceeds its limit.
     let rates = if random.u8(0..4) == 0 { 500..2_000 } else { 900..1_100 };
     let some_promise_nothing = random.u8(0..4) == 0;
     let read_patience = [None, Some(1), Some(30)][(seed % 3) as usize].map(Micros::from_millis);
@@ -194,7 +192,7 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
         let (own, seed) = (node.id, node.config.seed ^ seed << 32);
         node.config = RaftConfig { node: own, seed, ..common.clone() };
         if some_promise_nothing && random.bool() {
-            // Not everyone need promise what others count on.
+            // Leases must stay safe if some nodes do not grant them.
             node.config.lease = None;
         }
         node.read_patience = read_patience;

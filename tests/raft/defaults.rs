@@ -1,7 +1,7 @@
-//! Hosts that keep `RaftConfig::new` as it is, and start with the same seed and time in every life.
+//! Tests hosts that use the defaults of `RaftConfig::new`, and restart with the same seed and clock value.
 //!
-//! The worst transport for them shows a new life exactly the messages that the last one got. `laws` finds a false
-//! outcome, a stale read or a repeated number.
+//! In the worst case, the network replays to a restarted node exactly the messages that it received before. `laws`
+//! detects a false outcome, a stale read or a reused request number.
 
 use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
 use sunstar_raft::{
@@ -10,7 +10,7 @@ use sunstar_raft::{
 
 use crate::group::Group;
 
-/// Nodes 1 to `voters` and `spares` more, begun with blank disks and led by node 1.
+/// Starts `voters` voters and `spares` spare nodes with blank disks, and elects node 1.
 fn group(voters: u64, spares: u64) -> Group {
     let mut group = Group::with_nodes(voters, spares, |node| {
         (node.plain, node.disk.doubt) = (true, Some(Doubt::Blank));
@@ -48,10 +48,9 @@ fn replay(group: &mut Group, messages: &[Message]) {
     }
 }
 
-/// Restarts node 2, whose new life hears the same heartbeat as every other.
+/// Restarts node 2 and sends it a heartbeat that is identical after every restart.
 fn restart(group: &mut Group) {
-    group.crash(2);
-    group.restart(2);
+    group.reboot(2);
     group.send(1, 2, 1, MessageBody::Heartbeat { commit_index: Index(0), round: 0 });
 }
 
@@ -96,7 +95,7 @@ fn a_life_that_is_not_on_the_disk_has_sent_nothing() {
     submit(&mut group, 1);
     assert_eq!(group.take_in_flight(), []);
     restart(&mut group);
-    // More than a leader remembers: none may overtake the others.
+    // These are more requests than a leader remembers, so none may overtake the others.
     (2..300).for_each(|context| submit(&mut group, context));
     assert!(group.world.complete_write(AT));
     group.world.nodes[AT].disk_held = false;
@@ -114,8 +113,7 @@ fn a_mark_is_a_vote_for_nobody() {
     submit(&mut group, 1);
     let mark = group.raft(2).hard_state().vote.expect("marked");
     assert!(mark > NodeId(3));
-    group.crash(2);
-    group.restart(2);
+    group.reboot(2);
     for candidate in [1, 3, mark.0] {
         let answers = group.send(candidate, 2, 1, crate::group::vote((1, 9)));
         assert_eq!(crate::group::granted(&answers), Some(false), "{candidate}");
@@ -175,7 +173,7 @@ fn a_write_through_a_follower_waits_for_no_heartbeat() {
 #[test]
 fn a_read_on_a_follower_waits_for_no_heartbeat() {
     let mut group = group(3, 0);
-    // Its acknowledgement is late, so the heartbeat of the read's round commits nothing there.
+    // Node 2 acknowledges late, so the heartbeat of the read round does not advance its commit index.
     group.world.nodes[AT].disk_held = true;
     assert!(group.propose(1, "x"));
     group.settle();
@@ -218,7 +216,7 @@ fn a_blank_replica_that_was_once_the_only_voter_stays_in_doubt() {
     group.crash(4);
     group.world.nodes[four].forget(Doubt::Blank, Index(0));
     group.restart(4);
-    // It gets the log only up to the entry that made it the only voter.
+    // Node 4 receives the log only up to the entry that made it the only voter.
     let alone = Configuration::new([NodeId(4)]).encode();
     let log = &group.world.nodes[five].disk.log;
     let end = log.iter().position(|entry| entry.payload == alone).expect("it was alone");

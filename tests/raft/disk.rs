@@ -5,32 +5,32 @@ use sunstar_raft::{
     Configuration, Doubt, Entry, EntryKind, HardState, Message, SnapshotMeta, Stored,
 };
 
-/// What a crash leaves.
+/// The state that survives a crash.
 #[derive(Default)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
-    /// Written beside the log: it may be ahead of what the log has durably.
+    /// The newest snapshot. It is stored beside the log, and may be ahead of the durable log.
     pub(crate) snapshot: SnapshotMeta,
     /// The place before the first entry of `log`.
     base: (Term, Index),
     pub(crate) log: Vec<Entry>,
-    /// What it may have forgotten, until the replica says that it does not matter any more.
+    /// The kind of data that the disk may have lost, until the replica reports that it has recovered.
     pub(crate) doubt: Option<Doubt>,
-    /// What it has forgotten, while that matters: acknowledgements of it may still be counted.
+    /// The lost entries, kept until recovery because their acknowledgements may still be counted.
     forgotten: Vec<Entry>,
-    /// What a snapshot covered that is lost, in the same way.
+    /// The last index of a lost snapshot, kept until recovery like `forgotten`.
     lost: Index,
 }
 
-/// One write: what one step asked for.
+/// The disk write that one Raft step requested.
 pub(crate) struct Write {
     pub(crate) hard_state: Option<HardState>,
     pub(crate) entries: Vec<Entry>,
-    /// The replica is certain again.
+    /// Whether the replica has recovered from possible data loss.
     pub(crate) doubt_ended: bool,
     /// A snapshot from the leader: the log begins anew after it.
     pub(crate) snapshot: Option<SnapshotMeta>,
-    /// What leaves when this is durable.
+    /// The messages to send once this write is durable.
     pub(crate) messages: Vec<Message>,
 }
 
@@ -41,8 +41,7 @@ impl Disk {
         Self { snapshot, ..Self::default() }
     }
 
-    /// Forgets the entries from `from` on, beyond the snapshot; votes too, if that is what is in doubt,
-    /// or everything.
+    /// Loses the entries after the snapshot starting at `from`. Depending on `doubt`, also loses votes or everything.
     pub(crate) fn forget(&mut self, doubt: Doubt, from: Index, first: &Configuration) {
         let whole = self.doubt.is_some_and(|known| known != Doubt::Entries);
         self.doubt = Some(if whole && doubt == Doubt::Entries { Doubt::Votes } else { doubt });
@@ -58,7 +57,7 @@ impl Disk {
         }
     }
 
-    /// What a replica starts from. A log that lacks the snapshot's last entry is an older one.
+    /// Returns the state that a replica starts from. Discards an outdated log that lacks the snapshot's last entry.
     pub(crate) fn recover(&mut self) -> Stored {
         let covered = (self.snapshot.term, self.snapshot.index);
         if !self.has(covered.0, covered.1) {
@@ -75,7 +74,7 @@ impl Disk {
         self.log.last().map_or(self.base, |entry| (entry.term, entry.index))
     }
 
-    /// The latest term that a restart will know of: entries and snapshot tell of it too.
+    /// Returns the highest term in the hard state, the log and the snapshot.
     pub(crate) fn term(&self) -> Term {
         self.hard_state.term.max(self.last_place().0).max(self.snapshot.term)
     }
@@ -88,16 +87,15 @@ impl Disk {
         self.position(index).is_some_and(|at| self.log.get(at).is_some_and(|e| e.term == term))
     }
 
-    /// Whether the entry is safe here, itself or in a snapshot. What is forgotten is, in a way: until
-    /// it is here again, this replica helps to elect nobody.
+    /// Returns whether the entry is in the log or a snapshot. A lost entry counts too, because the replica does not
+    /// vote until it has the entry again.
     pub(crate) fn keeps(&self, term: Term, index: Index) -> bool {
         let forgotten = |entry: &Entry| (entry.term, entry.index) == (term, index);
-        index <= self.snapshot.index.max(self.lost)
-            || self.has(term, index)
-            || self.forgotten.iter().any(forgotten)
+        let is_covered = index <= self.snapshot.index.max(self.lost);
+        is_covered || self.has(term, index) || self.forgotten.iter().any(forgotten)
     }
 
-    /// A write is durable.
+    /// Makes a write durable.
     pub(crate) fn complete(&mut self, write: &Write) {
         if let Some(hard_state) = write.hard_state {
             assert!(hard_state.term >= self.hard_state.term, "forgets a term");

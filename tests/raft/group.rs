@@ -1,4 +1,4 @@
-//! A world with short ways to say what a test does. Node ids are plain numbers here.
+//! A wrapper around `World` with shorthand for test steps. Node IDs are plain numbers here.
 
 use sunstar_base::{Bytes, Index, Micros, NodeId, Term, WallTime};
 use sunstar_raft::{
@@ -8,18 +8,20 @@ use sunstar_raft::{
 use crate::node::Node;
 use crate::world::World;
 
+const DELIVERIES_MAX: usize = 10_000;
+
 /// A group of started nodes 1, 2, 3…
 pub(crate) struct Group {
     pub(crate) world: World,
 }
 
 impl Group {
-    /// Without pre-vote and check-quorum: as the paper has it.
+    /// Starts a group without pre-vote and check-quorum, as in the Raft paper.
     pub(crate) fn of(voters: u64) -> Self {
         Self::with(voters, 0, |config| (config.pre_vote, config.check_quorum) = (false, false))
     }
 
-    /// With `spares` more nodes that belong to no group yet, and settings for all.
+    /// Starts a group and `spares` nodes outside it, with `settings` applied to every node.
     pub(crate) fn with(voters: u64, spares: u64, settings: impl Fn(&mut RaftConfig)) -> Self {
         Self::with_nodes(voters, spares, |node| settings(&mut node.config))
     }
@@ -71,49 +73,34 @@ impl Group {
         self.world.step(self.at(id), Input::Campaign);
     }
 
-    /// Makes a node leader, with everybody's knowledge.
+    /// Elects node `id` and delivers all resulting messages.
     pub(crate) fn lead(&mut self, id: u64) {
         self.campaign(id);
         self.settle();
         assert_eq!(self.role(id), RoleKind::Leader, "{id} was to lead: {:?}", self.world.states());
     }
 
-    /// Returns whether it was taken.
+    /// Proposes a command at node `id`, and returns whether the node accepted it.
     pub(crate) fn propose(&mut self, id: u64, text: &str) -> bool {
         self.world.propose(self.at(id), text).is_some_and(|result| result.is_ok())
     }
 
-    /// Delivers everything in flight, and what comes of it.
+    /// Delivers messages until none is in flight.
     pub(crate) fn settle(&mut self) {
         self.settle_but(|_| false);
     }
 
-    /// The same, but some messages are lost.
+    /// Delivers messages until none is in flight, dropping those that match `lost`.
     pub(crate) fn settle_but(&mut self, lost: impl Fn(&Message) -> bool) {
-        for _ in 0..10_000 {
-            let Some(message) = self.world.in_flight.first() else { return };
-            if lost(message) {
-                self.world.in_flight.remove(0);
-            } else {
-                self.world.deliver(0);
-            }
-        }
-        panic!("does not settle");
+        self.world.settle(DELIVERIES_MAX, lost);
     }
 
-    /// Time passes; nodes wake when they want to, messages arrive at once.
+    /// Advances time, firing timers when they are due and delivering messages instantly.
     pub(crate) fn run(&mut self, millis: u64) {
-        let end = self.world.now + Micros::from_millis(millis);
-        self.settle();
-        while let Some(wake) = self.world.next_wake().filter(|&wake| wake <= end) {
-            self.world.now = self.world.now.max(wake);
-            self.world.tick_all();
-            self.settle();
-        }
-        self.world.now = end;
+        self.world.run(Micros::from_millis(millis), DELIVERIES_MAX);
     }
 
-    /// A message out of nowhere reaches a node; returns its answers, which go nowhere.
+    /// Injects a forged message, and returns the responses without delivering them.
     pub(crate) fn send(
         &mut self,
         from: u64,
@@ -127,7 +114,7 @@ impl Group {
         std::mem::take(&mut self.world.in_flight)
     }
 
-    /// Everything in flight, which is lost by it.
+    /// Removes and returns all messages in flight.
     pub(crate) fn take_in_flight(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.world.in_flight)
     }
@@ -144,11 +131,16 @@ impl Group {
         self.world.crash(self.at(id), 0);
     }
 
+    pub(crate) fn reboot(&mut self, id: u64) {
+        self.crash(id);
+        self.restart(id);
+    }
+
     pub(crate) fn restart(&mut self, id: u64) {
         self.world.start(self.at(id));
     }
 
-    /// Changes the voters, by the leader.
+    /// Asks leader `id` to change the voters, and returns whether it accepted.
     pub(crate) fn reconfigure(&mut self, id: u64, voters: impl IntoIterator<Item = u64>) -> bool {
         let (at, target) = (self.at(id), Configuration::new(voters.into_iter().map(NodeId)));
         self.world.reconfigure(at, &target).is_some_and(|result| result.is_ok())
@@ -197,7 +189,7 @@ pub(crate) fn is_vote_request(message: &Message) -> bool {
     matches!(message.body, MessageBody::Vote { .. })
 }
 
-/// Whether a vote was given, if that is what the only answer says.
+/// Returns whether the vote was granted, if `answers` is a single vote response.
 pub(crate) fn granted(answers: &[Message]) -> Option<bool> {
     match answers {
         [Message { body: MessageBody::VoteResponse { granted }, .. }] => Some(*granted),
@@ -205,7 +197,7 @@ pub(crate) fn granted(answers: &[Message]) -> Option<bool> {
     }
 }
 
-/// What an acknowledgement covers, if that is what the only answer says.
+/// Returns the match index, if `answers` is a single append response.
 pub(crate) fn acknowledged(answers: &[Message]) -> Option<u64> {
     match answers {
         [Message { body: MessageBody::AppendResponse { match_index, .. }, .. }] => {

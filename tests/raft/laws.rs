@@ -1,12 +1,12 @@
-//! What must hold in every run, checked after every step. Source: Raft, figure 3.
+//! The invariants that are checked after every step of every run. Source: Raft, figure 3.
 //!
 //! - *Election safety*: one leader in a term, elected by a majority of durable votes (each half's).
 //! - *Log matching*: entries of one index and term are equal, and so are those before them.
 //! - *Leader completeness*: what is committed is in every later leader's log.
 //! - *State machine safety*: an index applies one entry everywhere, on a majority's disks by then.
 //! - Order: forgotten ≤ applied ≤ committed ≤ last, snapshot ≤ applied; terms and commitment never
-//!   fall. What is forgotten is on the disk, or a snapshot covers it.
-//! - What a message vouches for is on its sender's disk.
+//!   fall. An entry that left memory is on the disk, or a snapshot covers it.
+//! - The state that a message acknowledges is on its sender's disk.
 //! - Reads see what was committed when they began.
 //! - Changes of the members: one at a time, after a commit in the term; a committed one is in force.
 
@@ -19,35 +19,35 @@ use crate::node::Node;
 use crate::submissions::Submissions;
 use crate::tally::Tally;
 
-/// What the whole world has seen, over all lives of all nodes.
+/// The history of all nodes across restarts, against which the invariants are checked.
 #[derive(Default)]
 pub(crate) struct Laws {
-    /// Who was elected in each term.
+    /// The leader of each term.
     leaders: BTreeMap<Term, NodeId>,
-    /// Who got each voter's vote in each term.
+    /// The candidate that each voter chose in each term.
     votes: BTreeMap<(Term, NodeId), NodeId>,
     /// Every entry ever handed out, and the term of the one before it.
     entries: BTreeMap<(Index, Term), (Term, Entry)>,
     /// The entry that was committed at each index.
     pub(crate) committed: BTreeMap<Index, Entry>,
-    /// Reads under way, by node and context: what they must at least see.
+    /// The lowest index that each pending read may return, by node and context.
     reads: BTreeMap<(NodeId, u64), Index>,
     /// The numbers of all requests that left a node, and whether each was a proposal.
     requests: BTreeSet<(NodeId, bool, u64)>,
-    /// What was submitted.
+    /// The submitted commands and their outcomes.
     pub(crate) submissions: Submissions,
     /// The committed configurations by their place, the first one at 0.
     pub(crate) configurations: BTreeMap<Index, Configuration>,
-    /// Where each node was after its last step in this life.
+    /// Each node's progress after its last step since it started.
     places: BTreeMap<NodeId, Progress>,
-    /// Nodes that stood because their leader told them to, and the terms they stood in.
+    /// The term and candidate of each election that a leadership transfer started.
     successors: BTreeSet<(Term, NodeId)>,
-    /// A question before an election on its way into a node, and that node's term before it.
+    /// The node that is about to receive a pre-vote request, and its term before the request.
     asked: Option<(NodeId, Term)>,
     pub(crate) tally: Tally,
 }
 
-/// How far a node was.
+/// A node's term, commit index and last index.
 #[derive(Clone, Copy, Default)]
 struct Progress {
     term: Term,
@@ -66,33 +66,32 @@ impl Laws {
         self.committed.last_key_value().map_or(Index::ZERO, |(&index, _)| index)
     }
 
-    /// A read begins: what is committed now, it must see.
+    /// Records the start of a read, which must see every entry committed so far.
     pub(crate) fn read_begins(&mut self, node: NodeId, context: u64) {
         let begun = self.reads.insert((node, context), self.last_committed());
         assert!(begun.is_none(), "{node}: context {context} is taken");
     }
 
-    /// Whether a node of these still waits for a read.
+    /// Returns whether a node that matches `nodes` has a pending read.
     pub(crate) fn is_reading(&self, nodes: impl Fn(NodeId) -> bool) -> bool {
         self.reads.keys().any(|key| nodes(key.0))
     }
 
-    /// A node crashed: its reads are gone, and what it had not written.
+    /// Forgets a crashed node's submissions, reads and progress.
     pub(crate) fn crashed(&mut self, node: NodeId) {
         self.submissions.forget(node);
         self.reads.retain(|key, _| key.0 != node);
         self.places.remove(&node);
     }
 
-    /// A node lost its disk: what comes back under its name has given no vote.
+    /// Forgets the votes of a node whose disk was replaced.
     pub(crate) fn wiped(&mut self, node: NodeId) {
         self.votes.retain(|key, _| key.1 != node);
-        // With no count of its lives, a plain host's replica may repeat numbers.
+        // Without its restart counter, a replica whose host has no randomness may reuse request numbers.
         self.requests.retain(|request| request.0 != node);
     }
 
-    /// A node's disk is blank under the same name. Its vote for itself was counted only by the life that gave it, so where
-    /// that never led, the vote is void.
+    /// Voids a blanked node's votes for itself in terms that it never led. Only the lost process counted them.
     pub(crate) fn blanked(&mut self, node: NodeId) {
         let Self { votes, leaders, .. } = self;
         votes.retain(|&(term, voter), candidate| {
@@ -100,7 +99,7 @@ impl Laws {
         });
     }
 
-    /// A message is about to arrive.
+    /// Records the receiver's term if the message about to be delivered is a pre-vote request.
     pub(crate) fn is_asked(&mut self, node: &Node, message: &Message) {
         let question = matches!(message.body, MessageBody::PreVote { .. });
         let raft = node.raft.as_ref().filter(|_| question);
@@ -139,7 +138,7 @@ impl Laws {
         }
     }
 
-    /// A message leaves `node`: what it vouches for must be on its disk.
+    /// Checks that the state which an outgoing message acknowledges is on the sender's disk.
     pub(crate) fn check_message(&mut self, node: &Node, message: &Message) {
         let id = node.id;
         match message.body {
@@ -176,14 +175,13 @@ impl Laws {
         }
     }
 
-    /// No two proposals of a node have one number, nor two reads, in whichever lives.
+    /// Checks that a node never reuses a proposal number or a read number, even across restarts.
     fn check_number(&mut self, node: &Node, is_proposal: bool, request: u64) {
         let is_new = self.requests.insert((node.id, is_proposal, request));
         assert!(is_new, "{} uses the number {request} again", node.id);
     }
 
-    /// What is newly committed is on a quorum's disks: of the configuration in force, or of the one
-    /// before if it changed in the same step.
+    /// Checks that newly committed entries are durable on a quorum of the configuration before or after the step.
     pub(crate) fn check_commit(
         &mut self,
         id: NodeId,
@@ -217,7 +215,7 @@ impl Laws {
         }
     }
 
-    /// What is said about submissions is true.
+    /// Checks that the reported outcomes of submissions are true.
     pub(crate) fn check_outcomes(&mut self, id: NodeId, raft: &Raft, output: &Output) {
         for &(context, outcome) in &output.outcomes {
             let told = self.submissions.told(raft, (id, context), outcome);
@@ -225,13 +223,13 @@ impl Laws {
         }
     }
 
-    /// An entry is applied: everywhere the same one.
+    /// Checks that an applied entry equals the entry committed at its index.
     pub(crate) fn check_applied(&self, id: NodeId, entry: &Entry) {
         let committed = self.committed.get(&entry.index);
         assert_eq!(committed, Some(entry), "{id} applies something else");
     }
 
-    /// Checks what a node has besides its replica. After a step was performed.
+    /// Checks a node's disk and state machine against its replica, after a step's output was performed.
     pub(crate) fn check_node(&self, node: &Node) {
         let Some(raft) = &node.raft else { return };
         let (id, applied, commit) = (node.id, node.applied.index, raft.commit_index());
@@ -248,7 +246,7 @@ impl Laws {
         self.check_configuration(id, raft);
     }
 
-    /// Nothing goes back while a node lives but the end of its log.
+    /// Checks that a running node's term and commit index never decrease.
     fn check_order(&mut self, id: NodeId, raft: &Raft, entries: &[Entry]) {
         let place =
             Progress { term: raft.term(), commit: raft.commit_index(), last: raft.last_index() };
@@ -261,18 +259,18 @@ impl Laws {
         }
     }
 
-    /// What is committed is what was committed elsewhere.
+    /// Checks that a node's committed configuration equals the one committed on other nodes.
     fn check_configuration(&self, id: NodeId, raft: &Raft) {
         let commit = raft.commit_index();
         let known = self.configurations.range(..=commit).next_back();
-        // Who joins later does not know the first one.
+        // A node that joined later does not know the initial configuration.
         if let Some((index, known)) = known.filter(|known| *known.0 > Index::ZERO) {
             let own = raft.configuration_at(commit);
             assert_eq!(own, known, "{id} at {commit}: not the configuration of {index}");
         }
     }
 
-    /// A leader changes the members only when it knows that the last change is done.
+    /// Checks that a leader changes the members only after it knows that the previous change is committed.
     fn check_changes(&self, id: NodeId, raft: &Raft, entries: &[Entry]) {
         let (term, commit) = (raft.term(), raft.commit_index());
         let change = entries.iter().find(|entry| entry.kind == EntryKind::Configuration);
@@ -306,7 +304,7 @@ impl Laws {
         assert_eq!(known, id, "two leaders in term {term}");
     }
 
-    /// A majority of each half gave its vote, durably.
+    /// Checks that a new leader has durable votes from a majority of each voter set.
     fn check_election(&self, id: NodeId, raft: &Raft) {
         let (members, term) = (raft.configuration(), raft.term());
         let gave = |voter: &NodeId| self.votes.get(&(term, *voter)) == Some(&id);
@@ -314,7 +312,7 @@ impl Laws {
         assert!(is_quorum(members, &voters), "{id} leads {term} by {voters:?} of {members:?}");
     }
 
-    /// What is committed is in every later leader's log.
+    /// Checks that a new leader's log contains every committed entry.
     fn check_completeness(&self, id: NodeId, raft: &Raft) {
         for (&index, entry) in self.committed.range(raft.first_index()..) {
             assert_eq!(raft.term_at(index), Some(entry.term), "{id} leads without {index}");
@@ -334,7 +332,7 @@ pub(crate) fn is_quorum(configuration: &Configuration, nodes: &[NodeId]) -> bool
     majority(&configuration.voters) && majority(&configuration.outgoing)
 }
 
-/// Only who has everything that is committed is told to stand.
+/// Checks that `TimeoutNow` is sent only to a follower that has every committed entry.
 fn check_transfer(id: NodeId, raft: &Raft, message: &Message) {
     if message.body == MessageBody::TimeoutNow {
         let (commit, matched) = (raft.commit_index(), raft.match_index(message.to));

@@ -1,4 +1,4 @@
-//! Several replicas in doubt at once, and disks that go back in time.
+//! Tests groups in which several replicas may have lost data, or a disk reverts to an older state.
 
 use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
 use sunstar_raft::{
@@ -30,8 +30,7 @@ fn two_founders_that_missed_the_first_start_do_not_wait_for_each_other() {
     for (plain, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut group = two_of_five_in_doubt(plain);
         for id in (1..=5).filter(|_| restarts) {
-            group.crash(id);
-            group.restart(id);
+            group.reboot(id);
         }
         group.run(10_000);
         assert_eq!(in_doubt(&group), [0; 0]);
@@ -50,9 +49,8 @@ fn a_silent_voter_is_not_excused() {
 #[test]
 fn a_disk_that_has_gone_back_commits_nothing_of_its_own_and_reports_its_loss_once() {
     for acknowledged in [2, 3, 9] {
-        let MessageBody::Append { entries, .. } = append((0, 0), &[1, 1, 1], 0) else {
-            unreachable!()
-        };
+        let uncommitted = append((0, 0), &[1, 1, 1], 0);
+        let MessageBody::Append { entries, .. } = uncommitted else { unreachable!() };
         let blank = Stored::blank(Configuration::new((1..=3).map(NodeId)));
         let stored = Stored { entries, doubt: None, ..blank };
         let mut config = RaftConfig::new(GroupId(1), NodeId(1));

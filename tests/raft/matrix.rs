@@ -1,21 +1,20 @@
-//! Scenarios of replication, each in sixteen worlds: messages are dropped or not, with pre-vote or
-//! without, with a shared failure detector or without, and with disks and state machines that are
-//! done at once or only now and then.
+//! Replication scenarios, each run in all 16 combinations of message loss, pre-vote, a shared failure detector, and
+//! slow disks and state machines.
 //!
-//! A scenario says what happens and what must have come of it. The laws are checked all the while
-//! (`laws`), so that it need say only what is its own. In the manner of Scylla's replication tests.
+//! `laws` checks the general invariants throughout, so a scenario asserts only its own outcome. The design follows
+//! Scylla's replication tests.
 
 use sunstar_base::{Micros, NodeId};
-use sunstar_raft::{Configuration, Input, Raft, RaftConfig, RoleKind, WaitFor};
+use sunstar_raft::{Configuration, Input, Raft, RoleKind, WaitFor};
 
 use crate::group::Group;
 
-/// A group in one of the sixteen worlds.
+/// A group under one of the 16 combinations of conditions.
 struct Case {
     group: Group,
-    /// One of ten messages is lost.
+    /// Whether one message in ten is dropped.
     drops: bool,
-    /// Disks and state machines are done now and then.
+    /// Whether disks and state machines finish their work after random delays.
     slow: bool,
     random: fastrand::Rng,
     proposals: u64,
@@ -25,12 +24,11 @@ fn every_cell(voters: u64, spares: u64, scenario: impl Fn(&mut Case)) {
     for bits in 0..16_u64 {
         let has = |bit: u64| bits >> bit & 1 == 1;
         let (drops, pre_vote, shared_detector, slow) = (has(0), has(1), has(2), has(3));
-        // Shown when it fails.
+        // The test harness shows this line if the scenario fails.
         println!("drops {drops}, pre-vote {pre_vote}, detector {shared_detector}, slow {slow}");
-        let settings = |config: &mut RaftConfig| {
+        let group = Group::with(voters, spares, |config| {
             (config.pre_vote, config.shared_detector) = (pre_vote, shared_detector);
-        };
-        let group = Group::with(voters, spares, settings);
+        });
         let random = fastrand::Rng::with_seed(bits);
         let mut case = Case { group, drops, slow, random, proposals: 0 };
         for node in &mut case.group.world.nodes {
@@ -42,7 +40,7 @@ fn every_cell(voters: u64, spares: u64, scenario: impl Fn(&mut Case)) {
 }
 
 impl Case {
-    /// Runs until something is so; half a minute at most.
+    /// Runs until `done` returns true, for at most 30 simulated seconds.
     fn until(&mut self, what: &str, done: impl Fn(&Group) -> bool) {
         for _ in 0..3_000 {
             if done(&self.group) {
@@ -53,7 +51,7 @@ impl Case {
         panic!("not within half a minute: {what}: {:#?}", self.group.world.states());
     }
 
-    /// Ten milliseconds.
+    /// Runs the group for ten milliseconds.
     fn moment(&mut self) {
         let world = &mut self.group.world;
         world.now = world.now + Micros::from_millis(10);
@@ -86,21 +84,20 @@ impl Case {
         }
     }
 
-    /// Somebody leads the others and has committed in its term.
+    /// Waits for a leader that has committed an entry in its term, and returns its ID.
     fn leader(&mut self) -> u64 {
         self.until("a leader", |group| leader_of(group).is_some());
         leader_of(&self.group).expect("just seen")
     }
 
-    /// This one leads: it is asked to stand until it does.
+    /// Requests leadership transfers until node `id` leads.
     fn led_by(&mut self, id: u64) {
         for _ in 0..100 {
             if self.leader() == id {
                 return;
             }
-            let (leader, to) = (self.leader(), NodeId(id));
-            let at = self.group.at(leader);
-            _ = self.group.world.transfer(at, to);
+            let leader = self.leader();
+            _ = self.group.world.transfer(self.group.at(leader), NodeId(id));
             self.pass(30);
         }
         panic!("{id} does not lead: {:#?}", self.group.world.states());
@@ -109,12 +106,11 @@ impl Case {
     fn propose(&mut self, id: u64, count: u64) {
         for _ in 0..count {
             self.proposals += 1;
-            let text = format!("c{}", self.proposals);
-            self.group.propose(id, &text);
+            self.group.propose(id, &format!("c{}", self.proposals));
         }
     }
 
-    /// Something new is applied by all these.
+    /// Proposes a command and waits until all nodes in `ids` have applied it.
     fn all_agree(&mut self, ids: &[u64]) {
         let leader = self.leader();
         self.propose(leader, 1);
@@ -129,7 +125,8 @@ impl Case {
         self.group.world.detect_all();
     }
 
-    fn heal(&mut self) {
+    fn heal_after(&mut self, moments: u64) {
+        self.pass(moments);
         self.group.heal();
         self.group.world.detect_all();
     }
@@ -151,8 +148,7 @@ impl Case {
     fn change(&mut self, target: &Configuration) {
         for _ in 0..200 {
             let leader = self.leader();
-            let at = self.group.at(leader);
-            if self.group.world.reconfigure(at, target).is_some_and(|result| result.is_ok()) {
+            if let Some(Ok(_)) = self.group.world.reconfigure(self.group.at(leader), target) {
                 return;
             }
             self.pass(10);
@@ -175,7 +171,7 @@ impl Case {
     }
 }
 
-/// Whoever leads in the latest term and has committed in it.
+/// Returns the leader of the highest term, if it has committed an entry in that term.
 fn leader_of(group: &Group) -> Option<u64> {
     let at = group.world.leader()?;
     let (id, raft) = (group.world.nodes[at].id, group.world.nodes[at].raft.as_ref()?);
@@ -215,8 +211,7 @@ fn a_follower_behind_catches_up() {
         case.led_by(1);
         case.cut_off(&[3]);
         case.propose(1, 30);
-        case.pass(300);
-        case.heal();
+        case.heal_after(300);
         case.all_agree(&[1, 2, 3]);
     });
 }
@@ -242,7 +237,7 @@ fn a_leader_with_uncommitted_entries_is_replaced() {
         case.propose(1, 5);
         case.until("another leader", |group| leader_of(group).is_some_and(|id| id != 1));
         case.all_agree(&[2, 3]);
-        case.heal();
+        case.heal_after(0);
         case.all_agree(&[1, 2, 3]);
     });
 }
@@ -255,7 +250,7 @@ fn logs_that_diverged_over_several_terms_come_to_agree() {
             case.cut_off(&[id]);
             case.propose(id, id);
             case.until("another leader", |group| leader_of(group).is_some_and(|it| it != id));
-            case.heal();
+            case.heal_after(0);
         }
         case.all_agree(&[1, 2, 3, 4, 5]);
     });
@@ -271,7 +266,7 @@ fn a_minority_decides_nothing() {
         case.propose(1, 3);
         case.pass(300);
         assert!(case.group.commit(1) <= before + 1, "a minority committed");
-        case.heal();
+        case.heal_after(0);
         case.all_agree(&[1, 2, 3, 4, 5]);
     });
 }
@@ -283,8 +278,7 @@ fn partitions_that_come_and_go() {
             case.cut_off(&away);
             let leader = case.leader();
             case.propose(leader, 3);
-            case.pass(150);
-            case.heal();
+            case.heal_after(150);
         }
         case.all_agree(&[1, 2, 3, 4, 5]);
     });
@@ -404,8 +398,7 @@ fn leadership_goes_to_one_that_lags() {
         case.led_by(1);
         case.cut_off(&[3]);
         case.propose(1, 10);
-        case.pass(50);
-        case.heal();
+        case.heal_after(50);
         case.led_by(3);
         case.all_agree(&[1, 2, 3]);
     });
@@ -422,8 +415,7 @@ fn reads_while_leaders_change() {
             }
             if round % 3 == 2 {
                 case.cut_off(&[leader]);
-                case.pass(300);
-                case.heal();
+                case.heal_after(300);
             }
             case.pass(5);
         }
@@ -452,8 +444,7 @@ fn a_flapping_node_stops_nobody() {
     every_cell(3, 0, |case| {
         for _ in 0..6 {
             case.cut_off(&[3]);
-            case.pass(80);
-            case.heal();
+            case.heal_after(80);
             let leader = case.leader();
             case.propose(leader, 2);
             case.pass(20);

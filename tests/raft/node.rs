@@ -14,21 +14,21 @@ use sunstar_raft::{
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) config: RaftConfig,
-    /// `None` while crashed.
+    /// The replica, or `None` while the node is down.
     pub(crate) raft: Option<Raft>,
-    /// What a crash leaves.
+    /// The state that survives a crash.
     pub(crate) disk: Disk,
-    /// What it knows of the group before it has heard anything: so it begins again with a blank disk.
+    /// The initial configuration, which a blank disk starts from.
     first: Configuration,
-    /// Given to the disk, not durable yet; completed in order.
+    /// The disk writes in flight, which complete in order.
     pub(crate) writes: VecDeque<Write>,
     /// Whether writes wait for the script instead of completing at once.
     pub(crate) disk_held: bool,
     /// Whether completions of writes are reported late and in any order.
     pub(crate) completions_held: bool,
-    /// The state machine: how far it is.
+    /// The position of the last entry that the state machine has applied.
     pub(crate) applied: SnapshotMeta,
-    /// Given to the state machine, not applied yet.
+    /// The committed entries that wait to be applied.
     pub(crate) to_apply: VecDeque<Entry>,
     /// Whether entries wait for the script instead of being applied at once.
     pub(crate) apply_held: bool,
@@ -36,13 +36,13 @@ pub(crate) struct Node {
     pub(crate) reads: Vec<ReadState>,
     /// Ticks of this node's clock per thousand of the world's.
     pub(crate) clock_rate: u64,
-    /// Lives so far: seeds the next one.
+    /// The number of starts so far, which seeds the next start.
     pub(crate) lives: u64,
     /// Whether the host has no randomness: it calls `Raft::new` with one seed, and its clock begins at 0 at every start.
     pub(crate) plain: bool,
-    /// What the host passes to `Raft::ask_quorum_first`, if it calls that.
+    /// The timeout that the host passes to `Raft::ask_quorum_first`, if it enables that mode.
     pub(crate) read_patience: Option<Micros>,
-    /// When, by the world's clock, this node's showed 0.
+    /// The global time at which this node's clock showed 0.
     clock_origin: Time,
 }
 
@@ -70,12 +70,12 @@ impl Node {
         }
     }
 
-    /// What this node's clock shows.
+    /// Converts the global time to this node's local time.
     pub(crate) fn clock(&self, now: Time) -> Time {
         Time((now.0 - self.clock_origin.0) / 1_000 * self.clock_rate)
     }
 
-    /// When, by the world's clock, this node wants a tick.
+    /// Returns the global time of this node's next timer.
     pub(crate) fn wakes_at(&self) -> Option<Time> {
         let deadline = self.raft.as_ref()?.deadline();
         let wait = deadline.0.checked_add(self.clock_rate - 1)?;
@@ -99,8 +99,7 @@ impl Node {
         }
     }
 
-    /// Stops at once. Of the writes under way the first `survivors` reached the disk, though
-    /// nobody heard of it.
+    /// Crashes the node. The first `survivors` writes in flight reach the disk without being reported.
     pub(crate) fn crash(&mut self, survivors: usize) {
         self.raft = None;
         self.reads.clear();
@@ -110,13 +109,13 @@ impl Node {
         }
     }
 
-    /// The disk of a stopped node loses what it had durably, and it shows.
+    /// Makes a stopped node's disk lose durable data, in a way that the next start detects.
     pub(crate) fn forget(&mut self, doubt: Doubt, from: Index) {
         assert!(self.raft.is_none(), "{} runs", self.id);
         self.disk.forget(doubt, from, &self.first);
     }
 
-    /// A stopped node gets an empty disk.
+    /// Gives a stopped node an empty disk.
     pub(crate) fn wipe(&mut self, incarnation: Incarnation) {
         assert!(self.raft.is_none(), "{} runs", self.id);
         self.disk = Disk::new(&self.first);
@@ -124,7 +123,7 @@ impl Node {
         self.config.incarnation = Some(incarnation);
     }
 
-    /// The oldest write completes: its messages, and the last durable entry's place.
+    /// Completes the oldest write. Returns its messages and the position of the last durable entry.
     pub(crate) fn complete_write(&mut self) -> Option<(Vec<Message>, Term, Index)> {
         let write = self.writes.pop_front()?;
         self.disk.complete(&write);
@@ -132,7 +131,7 @@ impl Node {
         Some((write.messages, term, index))
     }
 
-    /// The state machine takes the next entry in, if there is one.
+    /// Applies and returns the next committed entry, if there is one.
     pub(crate) fn apply_next(&mut self) -> Option<Entry> {
         let entry = self.to_apply.pop_front()?;
         assert_eq!(entry.index, self.applied.index.next(), "{} applies out of order", self.id);
@@ -151,7 +150,7 @@ impl Node {
     }
 }
 
-/// What a script may set for all nodes.
+/// Applies an option of a script's `nodes` command.
 pub(crate) fn set_option(config: &mut RaftConfig, name: &str, value: &str) {
     let number = || value.parse::<usize>().unwrap_or_else(|_| panic!("{name}={value}"));
     match name {

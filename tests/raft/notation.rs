@@ -1,4 +1,4 @@
-//! How scripts write things down. An entry is `term/index`.
+//! Formats and parses the notation of the golden scripts. An entry is written `term/index`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,7 +11,7 @@ use sunstar_raft::{
 
 use crate::disk::Write;
 
-/// A replica in a few words: what a reader follows through a script.
+/// Summarizes a replica's state for a script's trace.
 pub(crate) fn state(raft: &Raft) -> String {
     let role = match raft.role() {
         RoleKind::Follower => "follower",
@@ -20,9 +20,7 @@ pub(crate) fn state(raft: &Raft) -> String {
         RoleKind::Leader => "leader",
     };
     let mut text = format!("{role} t{}", raft.term());
-    if let Some(leader) = raft.leader()
-        && raft.role() != RoleKind::Leader
-    {
+    if let Some(leader) = raft.leader().filter(|_| raft.role() != RoleKind::Leader) {
         write!(text, " of {leader}").expect("a string");
     }
     write!(text, " commit {} last {}", raft.commit_index(), raft.last_index()).expect("a string");
@@ -35,7 +33,7 @@ pub(crate) fn state(raft: &Raft) -> String {
     text
 }
 
-/// How far the state machine is, where that is not as far as it could be.
+/// Formats the applied index if it is behind the commit index.
 pub(crate) fn lag(raft: &Raft) -> String {
     let (applied, commit) = (raft.applied_index(), raft.commit_index());
     if applied < commit { format!(" applied {applied}") } else { String::new() }
@@ -74,7 +72,7 @@ pub(crate) fn write(write: &Write) -> String {
     parts.join(", ")
 }
 
-/// A node; or `mark 1`, `mark 2`… for the IDs by which a replica counts its lives.
+/// Formats a vote as a node, or as `mark 1`, `mark 2`… for the pseudo IDs that count a replica's restarts.
 fn vote(vote: NodeId) -> String {
     match 0x4C49_4646_0000_0000_u64.checked_sub(vote.0) {
         Some(count @ 1..1_000) => format!("mark {count}"),
@@ -83,14 +81,11 @@ fn vote(vote: NodeId) -> String {
 }
 
 pub(crate) fn range(first: &Entry, last: &Entry) -> String {
-    if first.index == last.index {
-        place(first)
-    } else {
-        format!("{}..{}", place(first), place(last))
-    }
+    let start = place(first);
+    if first.index == last.index { start } else { format!("{start}..{}", place(last)) }
 }
 
-/// A whole log, or what is sent of one.
+/// Formats a list of log entries.
 pub(crate) fn entries(entries: &[Entry]) -> String {
     let words: Vec<String> = entries.iter().map(entry).collect();
     format!("[{}]", words.join(" "))
@@ -229,6 +224,7 @@ pub(crate) fn parse_message(words: &[&str]) -> Message {
 fn parse_body(kind: &str, fields: &Fields<'_>) -> MessageBody {
     let index = |name| Index(fields.number(name));
     let (last_term, last_index) = fields.place("last");
+    let (round, request) = (fields.number("round"), fields.number("request"));
     let (granted, provisional) = (fields.has("yes"), fields.has("provisional"));
     match kind {
         "PreVote" => MessageBody::PreVote { last_index, last_term },
@@ -250,39 +246,33 @@ fn parse_body(kind: &str, fields: &Fields<'_>) -> MessageBody {
             let rejected_index = index("of");
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional }
         }
-        "Heartbeat" => {
-            let round = fields.number("round");
-            MessageBody::Heartbeat { commit_index: index("commit"), round }
-        }
+        "Heartbeat" => MessageBody::Heartbeat { commit_index: index("commit"), round },
         "HeartbeatResponse" => {
-            let round = fields.number("round");
             let (promised, commit_index) = (Micros(fields.number("promised")), index("commit"));
             let clock = Time(fields.number("clock"));
             MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
-        "ReadIndex" => MessageBody::ReadIndex { request: fields.number("request") },
+        "ReadIndex" => MessageBody::ReadIndex { request },
         "ReadIndexResponse" => {
             let index = fields.has("index").then(|| index("index"));
-            MessageBody::ReadIndexResponse { request: fields.number("request"), index }
+            MessageBody::ReadIndexResponse { request, index }
         }
         "TimeoutNow" => MessageBody::TimeoutNow,
         "WhoLeads" => MessageBody::WhoLeads,
         "Propose" => {
             let payload = Bytes::copy_of(fields.text("command").as_bytes());
-            let request = fields.number("request");
             MessageBody::Propose { request, kind: EntryKind::Command, payload }
         }
         "ProposeResponse" => {
             let place = fields.has("at").then(|| fields.place("at"));
             let result = place.ok_or(Refusal::NotLeader { leader: None });
-            MessageBody::ProposeResponse { request: fields.number("request"), result }
+            MessageBody::ProposeResponse { request, result }
         }
-        "Survey" => MessageBody::Survey { request: fields.number("request") },
+        "Survey" => MessageBody::Survey { request },
         "SurveyResponse" => {
             let last = fields.has("last").then_some((last_term, last_index));
             let (certain, blank) = (fields.has("certain"), fields.has("blank"));
-            let standing = Standing { certain, blank, last };
-            MessageBody::SurveyResponse { request: fields.number("request"), standing }
+            MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } }
         }
         _ => panic!("unknown message {kind}"),
     }
@@ -300,23 +290,23 @@ impl<'a> Fields<'a> {
         self.0.contains_key(name)
     }
 
-    /// Empty if absent.
+    /// Returns a field's text, which is empty if the field is absent.
     fn text(&self, name: &str) -> &'a str {
         self.0.get(name).copied().unwrap_or_default()
     }
 
-    /// Zero if absent.
+    /// Parses a field as a number, which is 0 if the field is absent.
     fn number(&self, name: &str) -> u64 {
         let Some(text) = self.0.get(name) else { return 0 };
         text.parse().unwrap_or_else(|_| panic!("{name}={text}"))
     }
 
-    /// `term/index`; 0/0 if absent.
+    /// Parses a field as `term/index`, which is 0/0 if the field is absent.
     fn place(&self, name: &str) -> (Term, Index) {
         self.0.get(name).map_or_else(Default::default, |text| parse_place(text))
     }
 
-    /// `entries=1/4,2/5`: commands that say their place.
+    /// Parses `entries=1/4,2/5` into commands whose payloads are their own positions.
     fn entries(&self, previous: Index) -> Vec<Entry> {
         let Some(list) = self.0.get("entries") else { return Vec::new() };
         assert!(previous < Index(u64::MAX), "no room");

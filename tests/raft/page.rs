@@ -1,4 +1,4 @@
-//! The code of the Raft core's page, run as tests with the dependencies that the page advises.
+//! Runs the code of `docs/raft-core.md` as doctests, with the dependencies that the page recommends.
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/raft-core.md")]

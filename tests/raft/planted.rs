@@ -1,7 +1,6 @@
-//! Every mistake made on purpose must be found: by the storms, or where the storms would take long
-//! to bring about what it takes, by a golden script.
+//! Checks that every planted bug is found by random fault runs or, if those would take too long, by a golden script.
 //!
-//! Prints which seed finds it, by which law or assertion, and the first script that says something else.
+//! The test prints the seed and the assertion that find each bug, and the first script whose trace changes.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -12,20 +11,20 @@ use sunstar_raft::Bug;
 use crate::scripts;
 use crate::storm::Storm;
 
-/// For so many seeds a mistake may stay unfound: about a minute.
+/// The number of seeds within which a planted bug must be found. They take about a minute.
 const PATIENCE: u64 = 25_000;
 
-/// The same, where a script has found it.
+/// The number of seeds to try for a planted bug that a script has already found.
 const CURIOSITY: u64 = 100;
 
 thread_local! {
-    /// What the last assertion of this thread said.
+    /// The message of this thread's last panic.
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 #[test]
 fn planted_bugs_are_all_found() {
-    // The hook is that of the whole process, in which other tests run meanwhile.
+    // The panic hook is process-wide, and other tests run concurrently.
     let (hunter, usual) = (thread::current().id(), panic::take_hook());
     panic::set_hook(Box::new(move |info| {
         if thread::current().id() == hunter {
@@ -42,7 +41,7 @@ fn planted_bugs_are_all_found() {
     assert!(missed.is_empty(), "not found: {missed:?}");
 }
 
-/// Prints who found the bug, if anyone did.
+/// Returns whether a script or a seed finds the bug, and prints which.
 fn is_found(bug: Bug) -> bool {
     let script = scripts::one_that_differs(&|config| config.planted = Some(bug));
     let patience = if script.is_some() { CURIOSITY } else { PATIENCE };
@@ -66,7 +65,7 @@ fn fails(bug: Bug, seed: u64) -> bool {
     panic::catch_unwind(storm).is_err()
 }
 
-/// The place and the first line of what an assertion says.
+/// Formats the location and the first line of a panic message.
 fn said_by(info: &panic::PanicHookInfo<'_>) -> String {
     let text = info.payload_as_str().unwrap_or_default();
     let place = info.location().map(|place| {

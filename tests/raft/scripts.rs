@@ -1,4 +1,4 @@
-//! Golden scripts: commands, `----`, and what happened.
+//! Runs the golden scripts, which consist of commands, `----`, and the expected trace.
 //!
 //! | command | does |
 //! |---|---|
@@ -53,6 +53,8 @@ use crate::node::set_option;
 use crate::notation;
 use crate::world::World;
 
+const DELIVERIES_MAX: usize = 1_000;
+
 #[test]
 fn scripts_say_what_happens() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
@@ -76,7 +78,7 @@ fn every_script_is_in_the_index() {
     assert_eq!(named, scripts_under(&root));
 }
 
-/// A script that says something else with these settings.
+/// Returns the name of a script whose trace changes under `settings`.
 #[cfg(debug_assertions)]
 pub(crate) fn one_that_differs(settings: &dyn Fn(&mut RaftConfig)) -> Option<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
@@ -181,7 +183,7 @@ fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
     world
 }
 
-/// One command at a time, on one world.
+/// Executes script commands on a `World`.
 struct Scene<'a> {
     world: &'a mut World,
 }
@@ -198,7 +200,7 @@ impl Scene<'_> {
             "read" => self.read(words),
             "deliver" | "drop" | "duplicate" => self.messages(verb, words),
             "send" => self.world.hand_over(notation::parse_message(words)),
-            "settle" => self.settle(),
+            "settle" => self.world.settle(DELIVERIES_MAX, |_| false),
             "flight" => self.flight(),
             "wait" => self.world.now = self.world.now + duration(words[0]),
             "run" => self.run(duration(words[0])),
@@ -209,10 +211,7 @@ impl Scene<'_> {
                 let (term, index) = notation::parse_place(words[1]);
                 self.step(words[0], Input::Appended { term, index });
             }
-            "applied" => {
-                let index = Index(words[1].parse().expect("an index"));
-                self.step(words[0], Input::Applied { index });
-            }
+            "applied" => self.step(words[0], Input::Applied { index: index(words[1]) }),
             "cut" | "heal" => self.cut(words.first().copied()),
             "crash" => self.world.crash(self.at(words[0]), option(words, "survivors", 0)),
             "restart" => self.world.start(self.at(words[0])),
@@ -242,10 +241,7 @@ impl Scene<'_> {
                 let (at, other) = self.pair(words[0]);
                 self.world.detect(at, other, verb == "up");
             }
-            "state" => {
-                let (at, index) = (self.at(words[0]), words[1].parse().expect("an index"));
-                self.world.note_state(at, Index(index));
-            }
+            "state" => self.world.note_state(self.at(words[0]), index(words[1])),
             "configure" | "stage" => self.configure(verb, words),
             "replace" => {
                 let leader = self.world.leader().expect("somebody leads");
@@ -254,12 +250,10 @@ impl Scene<'_> {
             }
             "transfer" => {
                 let (from, to) = notation::ends(words[0]);
-                let at = self.world.position(from);
-                self.attempt(|world| world.transfer(at, to));
+                self.attempt(|world| world.transfer(world.position(from), to));
             }
             "force" => {
-                let voters: Vec<NodeId> =
-                    words[1..].iter().map(|word| notation::node(word)).collect();
+                let voters: Vec<_> = words[1..].iter().copied().map(notation::node).collect();
                 let at = self.at(words[0]);
                 self.attempt(|world| world.force(at, &voters));
             }
@@ -293,16 +287,14 @@ impl Scene<'_> {
     fn configure(&mut self, verb: &str, words: &[&str]) {
         let target = target(words);
         let leader = self.world.leader().expect("somebody leads");
-        self.attempt(|world| match verb {
-            "stage" => world.change_members(leader, &target),
-            _ => world.reconfigure(leader, &target),
-        });
+        let change = if verb == "stage" { World::change_members } else { World::reconfigure };
+        self.attempt(|world| change(world, leader, &target));
     }
 
     fn lead(&mut self, word: &str) {
         let trace = self.world.trace.take();
         self.step(word, Input::Campaign);
-        self.settle();
+        self.world.settle(DELIVERIES_MAX, |_| false);
         self.world.trace = trace;
         let raft = self.world.nodes[self.at(word)].raft.as_ref();
         let state = raft.map(notation::state).expect("is up");
@@ -361,26 +353,15 @@ impl Scene<'_> {
         }
     }
 
-    fn settle(&mut self) {
-        for _ in 0..1_000 {
-            if self.world.in_flight.is_empty() {
-                return;
-            }
-            self.world.deliver(0);
-        }
-        panic!("does not settle");
-    }
-
     fn flight(&mut self) {
-        let lines: Vec<String> = self.world.in_flight.iter().map(notation::message).collect();
-        for line in lines {
-            self.world.note(line);
+        for message in self.world.in_flight.clone() {
+            self.world.note(notation::message(&message));
         }
     }
 
     fn run(&mut self, span: Micros) {
         let before = self.world.trace.replace(Vec::new()).expect("scripts trace");
-        self.run_on(span);
+        self.world.run(span, DELIVERIES_MAX);
         let trace = self.world.trace.replace(before).expect("scripts trace");
         let routine = |at: usize| {
             let effect = trace.get(at + 1).is_some_and(|next| next.starts_with(' '));
@@ -388,17 +369,6 @@ impl Scene<'_> {
         };
         let shown = (0..trace.len()).filter(|&at| !routine(at));
         shown.for_each(|at| self.world.note(trace[at].clone()));
-    }
-
-    fn run_on(&mut self, span: Micros) {
-        let end = self.world.now + span;
-        self.settle();
-        while let Some(wake) = self.world.next_wake().filter(|&wake| wake <= end) {
-            self.world.now = self.world.now.max(wake);
-            self.world.tick_all();
-            self.settle();
-        }
-        self.world.now = end;
     }
 
     fn tick(&mut self, word: &str) {
@@ -464,7 +434,7 @@ impl Scene<'_> {
     }
 }
 
-/// `n1 n2 [learners=n3]`.
+/// Parses a configuration such as `n1 n2 [learners=n3]`.
 fn target(words: &[&str]) -> Configuration {
     let learners = words.iter().find_map(|word| word.strip_prefix("learners="));
     let voters = words.iter().filter(|word| !word.contains('=') && **word != "applied");
@@ -473,17 +443,21 @@ fn target(words: &[&str]) -> Configuration {
     target
 }
 
+fn index(word: &str) -> Index {
+    Index(word.parse().expect("an index"))
+}
+
 fn wait_for(words: &[&str]) -> WaitFor {
     if words.contains(&"applied") { WaitFor::Applied } else { WaitFor::Committed }
 }
 
-/// `n2=7`.
+/// Parses a node and its incarnation, such as `n2=7`.
 fn incarnation_of(word: &str) -> (NodeId, Incarnation) {
     let (node, incarnation) = word.split_once('=').expect("node=incarnation");
     (notation::node(node), Incarnation(incarnation.parse().expect("a number")))
 }
 
-/// `n1,n2`.
+/// Parses a node list such as `n1,n2`.
 fn nodes(ids: &str) -> Vec<NodeId> {
     ids.split(',').map(notation::node).collect()
 }

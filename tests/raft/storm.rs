@@ -1,5 +1,4 @@
-//! One storm: for some time everything goes wrong that can, then everything works again and the
-//! group must work too (`calm`). What must hold is checked after every step (`laws`).
+//! A storm: a period of random faults, after which the group must recover (`calm`). `laws` checks every step.
 
 use sunstar_base::{Index, Micros, NodeId};
 use sunstar_raft::{Configuration, Doubt, Input, Message, RaftConfig, RoleKind, WaitFor};
@@ -8,15 +7,15 @@ use crate::climate::{self, Climate, Event};
 use crate::node::Node;
 use crate::world::World;
 
-/// Messages on a long way, at most.
+/// The limit on the number of delayed messages.
 const LATE_MAX: usize = 30;
 
-/// A storm; all of it follows from its seed.
+/// A run with random faults, fully determined by its seed.
 pub(crate) struct Storm {
     pub(crate) world: World,
     pub(crate) random: fastrand::Rng,
     climate: Climate,
-    /// Messages on a long way: they may arrive when everything has changed.
+    /// The delayed messages, which may arrive much later.
     late: Vec<Message>,
     next_context: u64,
     proposals: u64,
@@ -62,8 +61,8 @@ impl Storm {
         self.calm();
     }
 
-    /// The disks know nothing yet. Without pre-vote one that is certain first may raise its term alone,
-    /// and of five voters two may miss the others' first term: then they wait for each other.
+    /// Starts the voters with blank disks, unless they could deadlock: without pre-vote, the first node to recover
+    /// may raise its term alone, and two of five voters may miss the first term of the others.
     fn begin_blank(&mut self) {
         let first = self.world.nodes[0].disk.snapshot.configuration.clone();
         if first.voters.len() > 3 || !self.world.nodes[0].config.pre_vote {
@@ -75,7 +74,7 @@ impl Storm {
         self.count("first starts");
     }
 
-    /// One thing happens.
+    /// Performs one random event.
     fn gust(&mut self) {
         let at = self.random.usize(0..self.world.nodes.len());
         match self.climate.draw(&mut self.random) {
@@ -131,11 +130,9 @@ impl Storm {
             _ = self.world.in_flight.remove(position);
         } else if self.chance(self.climate.doubled) {
             self.count("messages doubled");
-            let copy = self.world.in_flight[position].clone();
-            self.world.hand_over(copy);
+            self.world.hand_over(self.world.in_flight[position].clone());
         } else if self.chance(self.climate.late) && self.late.len() < LATE_MAX {
-            let message = self.world.in_flight.remove(position);
-            self.late.push(message);
+            self.late.push(self.world.in_flight.remove(position));
         } else {
             self.world.deliver(position);
         }
@@ -144,13 +141,12 @@ impl Storm {
     fn move_late_message(&mut self) {
         if !self.late.is_empty() {
             let position = self.random.usize(0..self.late.len());
-            let message = self.late.swap_remove(position);
-            self.world.hand_over(message);
+            self.world.hand_over(self.late.swap_remove(position));
             self.count("messages late");
         }
     }
 
-    /// A completion is reported: any of those held back, perhaps not for the last time.
+    /// Reports a random delayed write completion, which may be reported again later.
     pub(crate) fn complete(&mut self) {
         let count = self.world.completions.len();
         if count > 0 {
@@ -199,7 +195,7 @@ impl Storm {
         self.world.submit(at, &text, wait_for, self.next_context);
     }
 
-    /// Reads anywhere, but more often where somebody believes to lead: one of them may be wrong.
+    /// Starts a read, preferably at a node that acts as leader, because that node may have been deposed.
     fn read(&mut self, at: usize) {
         let leads = |node: &Node| node.raft.as_ref().is_some_and(|r| r.role() == RoleKind::Leader);
         let leaders = (0..self.world.nodes.len()).filter(|&at| leads(&self.world.nodes[at]));
@@ -211,7 +207,7 @@ impl Storm {
         self.count(if refused { "reads refused" } else { "reads" });
     }
 
-    /// A disk answers: in pieces of any size, and now and then that it has lost what is wanted.
+    /// Answers a disk read with a random number of entries, or occasionally reports them missing.
     pub(crate) fn read_entries(&mut self) {
         let count = if self.chance(5) { 0 } else { self.random.usize(1..8) };
         self.world.read_entries(None, count);
@@ -226,7 +222,7 @@ impl Storm {
             self.count("snapshots moved");
         } else {
             self.world.snapshots_wanted.remove(&(leader, follower));
-            // The sender may never hear of it.
+            // The sender is not always notified of the failure.
             if self.random.bool() {
                 self.world.step(from, Input::SnapshotFailed { to: follower });
             }
@@ -270,7 +266,7 @@ impl Storm {
         }
     }
 
-    /// A disk loses something, if the others can do without this node until it is certain again.
+    /// Makes a stopped node's disk lose data, if the group keeps its quorum until the node has recovered.
     fn forget(&mut self, at: usize) {
         let id = self.world.nodes[at].id;
         let another =
@@ -315,7 +311,7 @@ impl Storm {
 
     fn transfer(&mut self, to: usize) {
         let (Some(leader), to) = (self.world.leader(), self.world.nodes[to].id) else { return };
-        // A refusal is an answer.
+        // A rejected transfer is a valid outcome.
         let started = self.world.transfer(leader, to).is_some_and(|result| result.is_ok());
         self.count(if started { "transfers" } else { "transfers refused" });
     }
@@ -326,15 +322,11 @@ impl Storm {
         if self.random.u8(0..5) == 0 {
             self.next_context += 1;
             let at = self.random.usize(0..self.world.nodes.len());
-            let context = self.next_context;
-            return self.world.submit_change(at, &target, WaitFor::Committed, context);
+            return self.world.submit_change(at, &target, WaitFor::Committed, self.next_context);
         }
         let staged = self.random.bool();
-        let result = if staged {
-            self.world.change_members(leader, &target)
-        } else {
-            self.world.reconfigure(leader, &target)
-        };
+        let change = if staged { World::change_members } else { World::reconfigure };
+        let result = change(&mut self.world, leader, &target);
         self.count(match result {
             Some(Ok(_)) if staged => "changes by stages",
             Some(Ok(_)) => "changes",
@@ -342,7 +334,7 @@ impl Storm {
         });
     }
 
-    /// Any members; or, as often, one more or one less than there are.
+    /// Draws either an arbitrary configuration or, equally often, one that adds or removes a single voter.
     fn new_members(&mut self) -> Configuration {
         let node = self.world.nodes[self.random.usize(0..self.world.nodes.len())].id;
         let leader = self.world.leader().and_then(|at| self.world.nodes[at].raft.as_ref());
@@ -363,7 +355,7 @@ impl Storm {
         target
     }
 
-    /// Everyone but `away` has power, disks and links that work.
+    /// Restarts all stopped nodes except `away`, and completes their pending writes and applies.
     pub(crate) fn repair(&mut self, away: Option<NodeId>) {
         for at in 0..self.world.nodes.len() {
             if Some(self.world.nodes[at].id) != away {

@@ -1,11 +1,11 @@
-//! Many storms (`storm`), and how often in them everything happened.
+//! Runs many seeds of random faults (`storm`), and checks that every kind of event occurred.
 
 use std::panic::{self, AssertUnwindSafe};
 
 use crate::storm::Storm;
 use crate::tally::Tally;
 
-/// What must happen now and then, or the storms show nothing.
+/// The events that must occur at least once for the runs to be meaningful.
 const MUST_HAPPEN: &[&str] = &[
     "messages lost",
     "messages doubled",
@@ -61,7 +61,7 @@ const MUST_HAPPEN: &[&str] = &[
     "quiet leaders restarted",
 ];
 
-/// What must happen in the storms of hosts that start with the same seed and time in every life.
+/// The events that must occur in runs whose hosts always restart with the same seed and clock value.
 const MUST_HAPPEN_TO_PLAIN_HOSTS: &[&str] = &[
     "first starts",
     "restarts",
@@ -143,7 +143,7 @@ fn seeds() -> std::ops::Range<u64> {
     from.parse().expect("a seed")..to.parse().expect("a seed")
 }
 
-/// Says which seed it was, whatever assertion failed; for a seed run alone, what had happened.
+/// Runs a seed. If it fails, prints the seed, and also the trace if one was recorded.
 fn run_or_report(seed: u64, storm: &mut Storm) {
     let Err(error) = panic::catch_unwind(AssertUnwindSafe(|| storm.weather())) else { return };
     let trace = storm.world.trace.iter().flatten();

@@ -1,23 +1,23 @@
-//! What was submitted, and whether what is said about it is true.
+//! Tracks submitted commands and checks their reported outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::{Entry, Outcome, Raft, WaitFor};
 
-/// Everything submitted in a world, over all lives of all nodes.
+/// The submissions of all nodes, across restarts.
 #[derive(Default)]
 pub(crate) struct Submissions {
-    /// Who waits for an outcome, by node and context, and for what.
+    /// The wait condition and payload of each pending submission, by node and context.
     waiting: BTreeMap<(NodeId, u64), (WaitFor, Vec<u8>)>,
     /// Payloads submitted, each once, and where they were committed.
     places: BTreeMap<Vec<u8>, Option<(Term, Index)>>,
-    /// Payloads of which somebody was told that they never happen.
+    /// The payloads that were reported as rejected, and so must never commit.
     rejected: BTreeSet<Vec<u8>>,
 }
 
 impl Submissions {
-    /// A submission begins. Configurations need not be told apart, commands must.
+    /// Records a new submission. A command needs a unique payload; a configuration change passes none.
     pub(crate) fn begins(&mut self, key: (NodeId, u64), wait_for: WaitFor, payload: Option<&[u8]>) {
         let text = payload.unwrap_or_default().to_vec();
         let begun = self.waiting.insert(key, (wait_for, text.clone()));
@@ -28,17 +28,17 @@ impl Submissions {
         }
     }
 
-    /// A node crashed: nobody waits there any more.
+    /// Forgets the pending submissions of a crashed node.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.waiting.retain(|key, _| key.0 != node);
     }
 
-    /// Whether everybody was told something.
+    /// Returns whether every submission has received its outcome.
     pub(crate) fn nobody_waits(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// An entry was committed for the first time.
+    /// Records the first commit of an entry.
     pub(crate) fn committed(&mut self, entry: &Entry) {
         let Some(place) = self.places.get_mut(&entry.payload[..]) else { return };
         let before = place.replace((entry.term, entry.index));
@@ -46,7 +46,7 @@ impl Submissions {
         assert!(!self.rejected.contains(&entry.payload[..]), "was rejected: {entry:?}");
     }
 
-    /// An outcome is told: once, and it is true. Returns what to call it.
+    /// Checks that an outcome is true and is reported only once. Returns the name of its counter.
     pub(crate) fn told(
         &mut self,
         raft: &Raft,
@@ -57,10 +57,8 @@ impl Submissions {
         let place = self.places.get(&payload).copied();
         match outcome {
             Outcome::Done { term, index } => {
-                assert!(
-                    place.is_none_or(|place| place == Some((term, index))),
-                    "{key:?} {place:?}"
-                );
+                let is_there = place.is_none_or(|place| place == Some((term, index)));
+                assert!(is_there, "{key:?} {place:?}");
                 assert_eq!(raft.term_at(index).unwrap_or(term), term, "{key:?} {outcome:?}");
                 let reached = match wait_for {
                     WaitFor::Committed => raft.commit_index(),

@@ -1,4 +1,4 @@
-//! How often things happened: a run in which nothing does proves nothing.
+//! Event counters, which show that a run exercised the cases that it is meant to test.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,13 +16,13 @@ impl Tally {
         self.0.get(what).copied().unwrap_or_default()
     }
 
-    /// Notes the greatest of what was measured.
+    /// Records the maximum of a measurement.
     pub(crate) fn at_most(&mut self, what: &'static str, value: u64) {
         let greatest = self.0.entry(what).or_default();
         *greatest = value.max(*greatest);
     }
 
-    /// Adds up over many worlds.
+    /// Merges the counters of another run.
     pub(crate) fn add(&mut self, other: &Self) {
         for (&what, &count) in &other.0 {
             if what.starts_with("longest") {

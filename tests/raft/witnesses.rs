@@ -1,7 +1,9 @@
 //! A leader that asks only a quorum to confirm its reads.
 
 use sunstar_base::{Micros, NodeId};
-use sunstar_raft::{Configuration, Doubt, Input, Lease, MessageBody, RaftConfig, RoleKind};
+use sunstar_raft::{
+    Configuration, Doubt, Input, Lease, Message, MessageBody, RaftConfig, RoleKind,
+};
 
 use crate::group::Group;
 use crate::world::World;
@@ -9,7 +11,7 @@ use crate::world::World;
 const PATIENCE_MS: u64 = 2;
 const HEARTBEAT_MS: u64 = 100;
 
-/// Node 1 leads, and its reads are counted.
+/// A group led by node 1, with a count of the reads started there.
 struct Reader {
     group: Group,
     reads: u64,
@@ -32,14 +34,14 @@ impl Reader {
             group.world.now = group.world.now + Micros::from_secs(1);
         }
         group.lead(1);
-        // So that confirmed reads pile up, where they can be counted.
+        // With applying suspended, confirmed reads accumulate and can be counted.
         group.world.nodes[0].apply_held = true;
         assert!(group.propose(1, "unapplied"));
         group.settle();
         Self { group, reads: 0 }
     }
 
-    /// Begins a read. Returns whom the leader asks.
+    /// Starts a read, and returns the followers that the leader asks to confirm it.
     fn begin(&mut self) -> Vec<u64> {
         self.reads += 1;
         assert_eq!(self.group.world.read(0, self.reads), Some(Ok(())));
@@ -56,7 +58,7 @@ impl Reader {
         self.reads - self.group.world.nodes[0].reads.len() as u64
     }
 
-    /// A read that is confirmed while no time passes. Returns whom the leader asked.
+    /// Completes a read without advancing time, and returns the followers that the leader asked.
     fn read(&mut self) -> Vec<u64> {
         let asked = self.begin();
         self.group.settle();
@@ -157,15 +159,13 @@ fn a_voter_in_doubt_is_no_witness() {
     let from = reader.group.raft(1).last_index();
     reader.group.world.nodes[1].forget(Doubt::Votes, from);
     reader.group.restart(2);
-    // Nobody answers its surveys, so it stays in doubt.
-    let settle = |reader: &mut Reader| {
-        reader.group.settle_but(|it| matches!(it.body, MessageBody::Survey { .. }));
-    };
+    // Node 2 cannot recover from its data loss, because its surveys are dropped.
+    let is_lost = |it: &Message| matches!(it.body, MessageBody::Survey { .. });
     assert_eq!(reader.begin(), [2]);
-    settle(&mut reader);
+    reader.group.settle_but(is_lost);
     assert_eq!(reader.waiting(), 1, "its answer counts nowhere");
     assert_eq!(reader.begin(), [2, 3]);
-    settle(&mut reader);
+    reader.group.settle_but(is_lost);
     assert_eq!((reader.waiting(), reader.begin()), (0, vec![3]));
 }
 
@@ -175,15 +175,13 @@ fn a_joint_configuration_has_witnesses_in_both_halves() {
     reader.read();
     assert!(reader.group.reconfigure(1, [1, 4, 5]));
     // The change stays uncommitted, and so the group joint.
-    let settle = |reader: &mut Reader| {
-        reader.group.settle_but(|it| matches!(it.body, MessageBody::Append { .. }));
-    };
-    settle(&mut reader);
+    let is_lost = |it: &Message| matches!(it.body, MessageBody::Append { .. });
+    reader.group.settle_but(is_lost);
     assert!(reader.group.raft(1).configuration().is_joint());
     assert_eq!(reader.begin(), [2, 3, 4, 5], "2 and 3 are no quorum of the new half");
-    settle(&mut reader);
+    reader.group.settle_but(is_lost);
     assert_eq!(reader.begin(), [2, 3, 4]);
-    settle(&mut reader);
+    reader.group.settle_but(is_lost);
     assert_eq!(reader.waiting(), 0);
 }
 

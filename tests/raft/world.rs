@@ -1,8 +1,8 @@
-//! Nodes, the messages between them, and one clock. Nothing happens by itself.
+//! A simulated Raft group: nodes, messages in flight and a clock. The test triggers every event.
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{Bytes, Incarnation, Index, NodeId, Term, Time, WallTime};
+use sunstar_base::{Bytes, Incarnation, Index, Micros, NodeId, Term, Time, WallTime};
 use sunstar_raft::{
     Configuration, Entry, ForceError, Input, Message, Output, ProposeError, Raft, ReadError,
     ReconfigureError, RoleKind, TransferError, WaitFor,
@@ -16,15 +16,15 @@ use crate::notation;
 /// The result of a change of the members: the position of its entry, or `None` if the node is down.
 type Changed = Option<Result<(Term, Index), ReconfigureError>>;
 
-/// A group of replicas with everything around it.
+/// A group of replicas with its simulated network and clock.
 #[derive(Default)]
 pub(crate) struct World {
     pub(crate) now: Time,
-    /// By node id.
+    /// The nodes, sorted by ID.
     pub(crate) nodes: Vec<Node>,
-    /// Sent, not delivered; in the order of sending.
+    /// The undelivered messages, in the order of sending.
     pub(crate) in_flight: Vec<Message>,
-    /// Directions in which nothing gets through.
+    /// The directed links (from, to) that drop all messages.
     pub(crate) cuts: BTreeSet<(NodeId, NodeId)>,
     /// Reports of durable writes that were held back.
     pub(crate) completions: Vec<Completion>,
@@ -33,7 +33,7 @@ pub(crate) struct World {
     /// Entries the leaders asked their disks for: (leader, follower, from), in order.
     pub(crate) entries_wanted: Vec<(NodeId, NodeId, Index)>,
     pub(crate) laws: Laws,
-    /// What happened since it was last taken, for scripts; `None` where nobody reads it.
+    /// The trace lines since the trace was last taken, or `None` if tracing is off.
     pub(crate) trace: Option<Vec<String>>,
     /// Whether hosts tell their replicas of links and peers that fail, which is optional.
     pub(crate) reports_links: bool,
@@ -41,7 +41,7 @@ pub(crate) struct World {
     applying: bool,
 }
 
-/// A node's writes up to here are durable, and it was not told.
+/// An undelivered notification that a node's log is durable up to a position.
 #[derive(Clone, Copy)]
 pub(crate) struct Completion {
     node: NodeId,
@@ -67,8 +67,7 @@ impl World {
     }
 
     pub(crate) fn start(&mut self, at: usize) {
-        let now = self.now;
-        self.nodes[at].start(now);
+        self.nodes[at].start(self.now);
     }
 
     /// Starts every node, after `prepare` has changed its settings or its disk.
@@ -88,7 +87,7 @@ impl World {
         self.entries_wanted.retain(|wanted| wanted.0 != id);
     }
 
-    /// A node that does not run loses its disk, and gets another.
+    /// Replaces the disk of a stopped node with an empty one.
     pub(crate) fn wipe(&mut self, at: usize, incarnation: Incarnation) {
         self.nodes[at].wipe(incarnation);
         self.laws.wiped(self.nodes[at].id);
@@ -108,8 +107,7 @@ impl World {
         self.with(at, |raft, now, output| raft.propose(now, wall, payload, output))
     }
 
-    /// Proposes several commands before anyone looks at the output, as a host does that has them at
-    /// once. Nothing if the node is down; what is refused is.
+    /// Proposes several commands into one output, as a batching host does. Ignores rejections and a stopped node.
     pub(crate) fn propose_together(&mut self, at: usize, texts: &[&str]) {
         let wall = WallTime(self.now.0);
         self.with(at, |raft, now, output| {
@@ -161,7 +159,7 @@ impl World {
         self.with(at, |raft, now, output| {
             let result = raft.read(now, context, output);
             if result.is_err() {
-                // Refused at once: the laws hear of it as of any other failure.
+                // The invariant checker treats an immediate rejection like any other failed read.
                 output.reads_failed.push(context);
             }
             result
@@ -233,7 +231,7 @@ impl World {
         self.hand_over(message);
     }
 
-    /// Gives a message to its receiver, if the way is free.
+    /// Delivers a message, unless its link is cut or its receiver is down.
     pub(crate) fn hand_over(&mut self, message: Message) {
         let lost = self.cuts.contains(&(message.from, message.to));
         let at = self.nodes.iter().position(|node| node.id == message.to);
@@ -248,7 +246,7 @@ impl World {
         }
     }
 
-    /// The oldest write of a node becomes durable. Returns whether there was one.
+    /// Completes a node's oldest write, and returns whether there was one.
     pub(crate) fn complete_write(&mut self, at: usize) -> bool {
         let Some((messages, term, index)) = self.nodes[at].complete_write() else { return false };
         for message in messages {
@@ -265,11 +263,10 @@ impl World {
 
     /// Reports a completion that was held back; perhaps it will be reported `again`.
     pub(crate) fn report(&mut self, position: usize, again: bool) {
-        let completion = self.completions[position];
+        let Completion { node, term, index } = self.completions[position];
         if !again {
             self.completions.remove(position);
         }
-        let Completion { node, term, index } = completion;
         self.step(self.position(node), Input::Appended { term, index });
     }
 
@@ -298,7 +295,7 @@ impl World {
         (0..self.nodes.len()).for_each(|at| self.tick(at));
     }
 
-    /// When the next node wants to be woken.
+    /// Returns the earliest timer deadline of all nodes.
     pub(crate) fn next_wake(&self) -> Option<Time> {
         self.nodes.iter().filter_map(Node::wakes_at).min()
     }
@@ -326,8 +323,8 @@ impl World {
         self.step(at, Input::Evicted { keep_from, stored_from });
     }
 
-    /// A leader's disk answers the oldest question for entries, of this follower if one is given: with
-    /// at most `count`, none if they are said to be gone.
+    /// Answers the oldest disk read (for the leader and follower `to`, if given) with at most `count` entries. A
+    /// `count` of 0 reports the entries as missing.
     pub(crate) fn read_entries(&mut self, to: Option<(NodeId, NodeId)>, count: usize) {
         let asked =
             |wanted: &&(NodeId, NodeId, Index)| to.is_none_or(|to| to == (wanted.0, wanted.1));
@@ -336,11 +333,8 @@ impl World {
         let (leader, to, from) = wanted;
         let at = self.position(leader);
         let entries = self.nodes[at].disk.entries_from(from, count);
-        self.laws.tally.count(if entries.is_empty() {
-            "old entries gone"
-        } else {
-            "old entries read"
-        });
+        let event = if entries.is_empty() { "old entries gone" } else { "old entries read" };
+        self.laws.tally.count(event);
         if let Some(trace) = &mut self.trace {
             let what = entries.first().zip(entries.last());
             let what = what.map_or("nothing".to_owned(), |(a, b)| notation::range(a, b));
@@ -349,14 +343,14 @@ impl World {
         self.step(at, Input::EntriesRead { to, from, entries });
     }
 
-    /// Moves a wanted snapshot: the newest the leader has, to the follower.
+    /// Delivers the leader's newest snapshot to the follower that needs one.
     pub(crate) fn transfer_snapshot(&mut self, from: usize, to: usize) {
         let (leader, follower) = (self.nodes[from].id, self.nodes[to].id);
         self.snapshots_wanted.remove(&(leader, follower));
         let place = self.nodes[from].raft.as_ref().map(|raft| raft.place_for(follower).index);
         let newest = self.nodes[from].disk.snapshot.index;
         if newest == Index::ZERO || place.is_some_and(|place| place > newest) {
-            // It could not go on from there.
+            // The follower could not continue from the existing snapshot.
             self.compact(from, u64::MAX);
         }
         let snapshot = self.nodes[from].disk.snapshot.clone();
@@ -380,14 +374,14 @@ impl World {
         self.laws.check_node(&self.nodes[to]);
     }
 
-    /// What a failure detector would rightly say: whether one node reaches another and is answered.
+    /// Returns whether node `to` is up and the link from `from` works in both directions.
     pub(crate) fn is_reachable(&self, from: usize, to: usize) -> bool {
         let (here, there) = (self.nodes[from].id, self.nodes[to].id);
         let cut = self.cuts.contains(&(here, there)) || self.cuts.contains(&(there, here));
         self.nodes[to].raft.is_some() && !cut
     }
 
-    /// A node's failure detector speaks of another, truly or not.
+    /// Reports peer `other` as up or down to node `at`, whether or not that is true.
     pub(crate) fn detect(&mut self, at: usize, other: usize, up: bool) {
         let (peer, incarnation) = (self.nodes[other].id, self.nodes[other].lives);
         let input = if up { Input::PeerUp { peer, incarnation } } else { Input::PeerDown { peer } };
@@ -396,12 +390,11 @@ impl World {
         }
     }
 
-    /// Every failure detector tells the truth about everybody.
+    /// Reports the true reachability of every peer to every node.
     pub(crate) fn detect_all(&mut self) {
         for at in 0..self.nodes.len() {
             for other in (0..self.nodes.len()).filter(|&other| other != at) {
-                let up = self.is_reachable(at, other);
-                self.detect(at, other, up);
+                self.detect(at, other, self.is_reachable(at, other));
             }
         }
     }
@@ -413,7 +406,7 @@ impl World {
         leaders.max_by_key(|(raft, _)| raft.term()).map(|(_, at)| at)
     }
 
-    /// The leader whom all other members but `away` follow, and who has committed all it has.
+    /// Returns the leader, if all members except `away` follow it and its whole log is committed.
     pub(crate) fn agreed_leader(&self, away: Option<NodeId>) -> Option<usize> {
         let at = self.leader()?;
         let leader = self.nodes[at].raft.as_ref()?;
@@ -421,12 +414,8 @@ impl World {
             return None;
         }
         let mut members = self.members().filter(|node| Some(node.id) != away);
-        let follows = |node: &Node| {
-            let raft = node.raft.as_ref();
-            raft.is_some_and(|raft| {
-                (raft.leader(), raft.term()) == (leader.leader(), leader.term())
-            })
-        };
+        let view = |raft: &Raft| (raft.leader(), raft.term());
+        let follows = |node: &Node| node.raft.as_ref().map(view) == Some(view(leader));
         let committed = leader.commit_index() == leader.last_index();
         (committed && members.all(follows)).then_some(at)
     }
@@ -445,14 +434,14 @@ impl World {
         self.nodes.iter().filter(member)
     }
 
-    /// Whether no member wants to be woken.
+    /// Returns whether no message is in flight and no member has a timer.
     pub(crate) fn is_quiet(&self) -> bool {
         self.in_flight.is_empty()
             && self.members().count() > 0
             && self.members().all(|node| node.wakes_at().is_none())
     }
 
-    /// Every node in a few words.
+    /// Summarizes the state of each node.
     pub(crate) fn states(&self) -> Vec<String> {
         let state = |node: &Node| {
             let Some(raft) = &node.raft else { return format!("{} down", node.id) };
@@ -506,8 +495,8 @@ impl World {
         }
     }
 
-    /// Applies what there is, unless the state machine is held. What a report brings forth is applied
-    /// by whoever came here first: were it by the report itself, a long log would need a deep stack.
+    /// Applies all committed entries, unless applying is suspended. Only the outermost call loops, because recursion
+    /// would need a deep stack for a long log.
     fn apply_at_once(&mut self, at: usize) {
         if self.nodes[at].apply_held || self.applying {
             return;
@@ -547,8 +536,7 @@ impl World {
         }
     }
 
-    /// The state machine of a node takes entries in, as many as there are, at most `count`. Returns
-    /// how many.
+    /// Applies at most `count` committed entries on a node, and returns their number.
     pub(crate) fn apply(&mut self, at: usize, count: usize) -> usize {
         let node = &mut self.nodes[at];
         let id = node.id;
@@ -560,5 +548,30 @@ impl World {
         self.note(format!("  {id} applies {}", notation::range(first, last)));
         self.step(at, Input::Applied { index: last.index });
         applied.len()
+    }
+
+    /// Delivers messages until none is in flight, dropping those that match `lost`.
+    pub(crate) fn settle(&mut self, deliveries_max: usize, lost: impl Fn(&Message) -> bool) {
+        for _ in 0..deliveries_max {
+            let Some(message) = self.in_flight.first() else { return };
+            if lost(message) {
+                self.in_flight.remove(0);
+            } else {
+                self.deliver(0);
+            }
+        }
+        panic!("does not settle");
+    }
+
+    /// Advances time by `span`, settling after each timer.
+    pub(crate) fn run(&mut self, span: Micros, deliveries_max: usize) {
+        let end = self.now + span;
+        self.settle(deliveries_max, |_| false);
+        while let Some(wake) = self.next_wake().filter(|&wake| wake <= end) {
+            self.now = self.now.max(wake);
+            self.tick_all();
+            self.settle(deliveries_max, |_| false);
+        }
+        self.now = end;
     }
 }

@@ -1,6 +1,6 @@
-//! One client for each process of the counter, and the history of what they were told.
+//! One client for each process of the counter example, and the history of their results.
 //!
-//! One thread types for all clients and takes their answers, while the processes work concurrently. It numbers these
+//! One thread sends all commands and reads the replies, while the processes work concurrently. It numbers these
 //! events, and the numbers are the history's time: a command begins before it is typed, and ends after its answer is read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,7 +30,7 @@ pub(crate) struct Clients {
 struct Client {
     /// The lines that are not answered yet, oldest first. `None` is one that is no part of the history.
     unanswered: VecDeque<Option<Begun>>,
-    /// The answer to the last such line.
+    /// The reply to the last line that is not part of the history.
     reply: Option<String>,
     successes: u64,
 }
@@ -102,7 +102,7 @@ impl Clients {
         self.client(node).reply.take().expect("it has come")
     }
 
-    /// Repeats a line, while the clients work, until `accept` makes something of its answer.
+    /// Repeats a line, while the clients work, until `accept` returns a value for its reply.
     pub(crate) fn ask_until<T>(
         &mut self,
         node: u64,

@@ -21,12 +21,12 @@ pub(crate) fn testbed() -> Testbed {
     Testbed::new(example.expect("the package has one of the examples"))
 }
 
-/// Nodes 1 to 6, of which those run that were started. Dropping it kills them.
+/// The processes of up to six nodes. Dropping the cluster kills them.
 pub(crate) struct Cluster {
     /// The variables that each node gets at its start.
     pub environment: BTreeMap<u64, Vec<(&'static str, OsString)>>,
     running: BTreeMap<u64, Running>,
-    /// What each node was last started with, after its ID and directory.
+    /// The arguments of each node's last start, after its ID and directory.
     arguments: BTreeMap<u64, Vec<String>>,
     addresses: BTreeMap<u64, SocketAddr>,
     /// A node's line of output, or `None` at its end.
@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     receiver: Receiver<(u64, Option<String>)>,
     /// Lines that came while `kill` waited for the end of another node's output.
     postponed: VecDeque<(u64, Option<String>)>,
-    /// Last, so that it is removed after the processes are gone.
+    /// The parent of the data directories. This field is last, so that it is dropped after the processes.
     directory: TempDir,
 }
 
@@ -62,7 +62,7 @@ impl Cluster {
         self.addresses[&node].to_string()
     }
 
-    /// These nodes as a list of members.
+    /// Formats `nodes` as a member list.
     pub(crate) fn members(&self, nodes: &[u64]) -> String {
         let member = |&node| format!("{node}={}", self.address(node));
         nodes.iter().map(member).collect::<Vec<_>>().join(",")

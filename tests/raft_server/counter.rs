@@ -1,4 +1,4 @@
-//! The counter's size, console and errors.
+//! Tests the counter example's size, console commands and errors.
 
 use std::process::Stdio;
 
@@ -22,7 +22,7 @@ fn members_keep_serving_when_their_input_is_closed() {
     cluster.close_input(1);
     cluster.close_input(2);
     wait_until("a read succeeds", || cluster.ask(3, "get") == "0");
-    // It fails if one of them has ended by itself.
+    // `kill` panics if a node has already exited.
     cluster.kill(&[1, 2, 3]);
 }
 

@@ -26,7 +26,7 @@ fn the_manual_advises_one_dependency_which_builds_no_lua_redis_tls_or_object_sto
 fn the_sunstar_program_does_not_build_the_raft_server() {
     let built = built_for("sunstar", &[]);
     assert!(built.contains("sunstar-raft") && !built.contains(SERVER), "{built:?}");
-    // It does build what a reader is spared, which shows that the test above would notice those crates.
+    // The program does build the unwanted crates, which shows that the test above would detect them.
     for name in ["sunstar-lua", "sunstar-resp", "rustls", "object_store"] {
         assert!(unwanted(&built).contains(&&name.to_owned()), "{name}");
     }

@@ -116,7 +116,7 @@ fn change_members(clients: &mut Clients) {
         assert!(reply.contains("in time"), "{reply}");
         clients.ask_until(3, &change, |reply| (reply == "ok").then_some(()));
     }
-    // The answer promises that the leavers can be switched off at once.
+    // A successful reply guarantees that the removed members can be shut down at once.
     clients.kill(&[1, 2]);
     recover(clients, &NEW);
     for node in NEW {

@@ -1,4 +1,4 @@
-//! The Raft server as the reader of `docs/raft.md` gets it.
+//! Tests the Raft server the way a reader of `docs/raft.md` uses it.
 //!
 //! - `counter`: the example's arguments, commands and errors.
 //! - `faults`: the example under kills, pauses, wiped disks and a change of members, with its history checked.

@@ -145,7 +145,7 @@ mod calls {
                 _ => value.to_lowercase().replace('s', " s").replace("m s", " ms"),
             };
             assert!(page.contains(&format!("Config::{field}` | {shown} |")), "{field}: {shown}");
-            // That field exists only if another package of the build asks for the feature.
+            // The `tls` field exists only if another package of the build enables the feature.
             count += usize::from(field != "tls");
         }
         assert_eq!(count, 10);

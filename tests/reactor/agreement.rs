@@ -1,7 +1,6 @@
-//! Replicas whose state is not the others': found, named, kept from serving, and healed.
+//! Tests that a replica with divergent state is detected, reported, quarantined and repaired.
 //!
-//! The wrong state comes from a snapshot that is right in form: what memory that changed by itself, or a
-//! bug, would have left.
+//! The divergence comes from a well-formed snapshot with wrong contents, as memory corruption or a bug would leave.
 
 use sunstar::base::NodeId;
 use sunstar::reactor::GroupStatus;
@@ -13,20 +12,18 @@ use super::cluster::{Cluster, G1};
 const SEGMENT_BYTES: usize = 4 << 20;
 const ROUNDS: usize = 5_000;
 
-/// Three nodes with a group and some keys in it, and a client; each node has a snapshot.
+/// Starts three nodes that each have a snapshot of one group, and returns them with a client and its key.
 fn started(seed: u64) -> (Cluster, Client, String) {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).led_within(ROUNDS, 1);
     let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.append_times(&mut cluster, &key, 10, b"x");
-    // More than is worth writing again: with no segment to spare, each takes a snapshot at once.
+    // This is too much data to copy forward in the log, so a node without spare segments takes a snapshot at once.
     let (bulk, value) = (key_of(&cluster, G1, "bulk"), vec![b'b'; 900 << 10]);
     client.put_times(&mut cluster, &bulk, 8, &value);
     cluster.live_segments_max = 0;
     for id in cluster.ids() {
         cluster.restart(id);
-        cluster.run_until(ROUNDS, |cluster| {
-            cluster.is_settled() && status(cluster, id).snapshot_index.0 > 10
-        });
+        cluster.settle_when(ROUNDS, |cluster| status(cluster, id).snapshot_index.0 > 10);
     }
     cluster.live_segments_max = 2;
     (cluster, client, key)
@@ -49,7 +46,7 @@ fn follower(cluster: &Cluster) -> NodeId {
     cluster.ids().into_iter().find(|id| Some(*id) != leader).expect("three nodes")
 }
 
-/// Stops a node and starts it again with another state.
+/// Restarts a node from a forged snapshot.
 fn damage(cluster: &mut Cluster, id: NodeId) {
     cluster.crash(id);
     cluster.forge_snapshot(id, G1);
@@ -86,7 +83,7 @@ fn a_follower_with_another_state_is_quarantined_and_healed() {
     cluster.run_until(ROUNDS, |cluster| is_quarantined(cluster, victim));
     let difference = status(&cluster, victim).difference.expect("it was told");
     assert_eq!(difference.hashes.len(), 2);
-    // Of its own state it tells nobody.
+    // A quarantined replica serves no reads.
     let reply = client.read(&mut cluster, victim, &key);
     assert_eq!(reply.outcome, Outcome::NotLeader);
     cluster.run_until(ROUNDS, |cluster| !is_quarantined(cluster, victim));
@@ -95,7 +92,7 @@ fn a_follower_with_another_state_is_quarantined_and_healed() {
     let reply = client.read(&mut cluster, victim, &key);
     assert_eq!((reply.outcome, reply.answers[0].1.len()), (Outcome::Ok, 11));
 
-    // What it holds now is on its disk too.
+    // The repaired state must survive a restart.
     let found = divergences(&cluster);
     assert!(found.iter().sum::<u64>() >= 1, "{found:?}");
     cluster.restart(victim);
@@ -126,8 +123,7 @@ fn a_replica_is_healed_under_load() {
     cluster.assert_converges(ROUNDS);
 }
 
-/// Each attempt costs the leader a whole state: one that cannot be put on the disk is not asked for
-/// over and over.
+/// Each repair attempt costs the leader a full snapshot, so a replica that cannot store it must back off.
 #[test]
 fn a_replica_that_cannot_be_healed_asks_less_and_less_often() {
     let (mut cluster, mut client, key) = started(6);
@@ -171,8 +167,7 @@ fn two_that_differ_wait_for_the_third() {
     cluster.assert_replicas_agree();
 }
 
-/// A follower is quarantined and cannot heal yet; the leader and it alone have `writes` more. Returns the leader, that
-/// follower, and the other one, which is down.
+/// Quarantines a follower, stops the other one, and commits `writes` entries. Returns the leader and the two followers.
 fn quarantined_and_ahead(
     (cluster, client, key): &mut (Cluster, Client, String),
     writes: usize,
@@ -215,7 +210,7 @@ fn a_quarantined_replica_with_the_newest_log_ends_the_doubt_of_another() {
     cluster.start(leader);
     cluster.assert_leaderless(1_000, G1, "a replica in doubt makes no majority");
     cluster.start(other);
-    // The blank one needs a snapshot, and must not get the quarantined one's.
+    // The blank replica needs a snapshot, and must not get it from the quarantined replica.
     cluster.run_until(ROUNDS, |cluster| cluster.leader(G1) == Some(other));
     assert!(is_quarantined(&cluster, victim));
     assert_eq!(cluster.status(leader).divergences, 0);

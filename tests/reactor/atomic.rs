@@ -1,4 +1,4 @@
-//! Batches that happen all or not at all, through whole reactors.
+//! Tests atomic batches on complete reactors.
 
 use sunstar::base::Sequence;
 use sunstar::wire::client::{
@@ -13,7 +13,7 @@ use OperationKind::{Append, Compare, Delete, Increment, Put};
 /// One command: kind, key, value; a compare expects the value, or nothing where that is empty.
 type Part<'a> = (OperationKind, &'a str, &'a [u8]);
 
-/// The parts as an atomic batch of the next sequences, with any request number.
+/// Returns an encoder for `parts` as an atomic batch with the client's next sequence numbers.
 fn batch(client: &mut Client, parts: &[Part<'_>]) -> impl Fn(u64, &mut Vec<u8>) + use<> {
     let first = client.sequence + 1;
     client.sequence += parts.len() as u64;
@@ -34,15 +34,14 @@ fn batch(client: &mut Client, parts: &[Part<'_>]) -> impl Fn(u64, &mut Vec<u8>) 
     }
 }
 
-/// Has the batch applied, and applied again by another leader: the rows are the same.
+/// Applies a batch, retries it under another leader, and returns the results, which must be identical.
 fn rows(client: &mut Client, cluster: &mut Cluster, parts: &[Part<'_>]) -> Vec<Answer> {
     let frame = batch(client, parts);
     let mut told = Vec::new();
     for _ in 0..2 {
         let reply = client.until_applied(cluster, &frame);
         told.push(reply.answers.into_iter().map(|(row, _)| row).collect::<Vec<_>>());
-        let leader = cluster.leader(client.group).expect("it answered");
-        cluster.crash(leader);
+        let leader = cluster.crash_leader(client.group);
         cluster.run_until(10_000, |it| it.leader(G1).is_some_and(|other| other != leader));
         cluster.start(leader);
     }

@@ -1,4 +1,4 @@
-//! Backups of reactors under faults. Every cut is checked against what the clients saw.
+//! Tests backups under faults. Every restore point is checked against the clients' history.
 
 mod clients;
 pub(crate) mod world;
@@ -20,7 +20,7 @@ fn index_after(world: &mut World, replica: Replica, rounds: usize) -> Index {
     world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
 }
 
-/// Takes cuts amid faults and changes of the map, and one more after the faults.
+/// Adds restore points during faults and shard map changes, and one more after the faults.
 fn storm(mut world: World) -> Result<(), String> {
     let mut backup = world.open_backup();
     world.is_stormy = true;
@@ -59,7 +59,7 @@ fn the_check_finds_cuts_that_no_read_has_confirmed() {
 #[test]
 fn a_restarted_backup_copies_only_the_keys_that_changed() {
     let mut world = World::new(1);
-    // Several replies long, in a slot that clients keep changing.
+    // The data takes several replies to fetch, and lies in a slot that clients keep changing.
     world.fill(1_200_000);
     for (least, most) in [(1_200_000, 1_300_000), (1, 10_000)] {
         let (mut backup, before) = (world.open_backup(), world.stored_bytes());

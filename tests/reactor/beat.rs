@@ -1,12 +1,11 @@
-//! A leader that is short of CPU time begins its rounds on a beat.
+//! Tests that a leader which is short of CPU time batches requests at a fixed interval.
 
-use sunstar::base::{GroupId, Micros};
+use sunstar::base::Micros;
 use sunstar::wire::client::{OperationKind, Outcome};
 
 use super::client::{Client, read_frame, reply_of};
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 
-const GROUP: GroupId = GroupId(1);
 const REQUESTS: u64 = 200;
 
 /// Sends the leader a request in every millisecond, each on a connection of its own. Returns the
@@ -14,13 +13,13 @@ const REQUESTS: u64 = 200;
 fn rounds(cpu_wait: Micros, writes: bool) -> u64 {
     let mut cluster = Cluster::new(3, 1, 1 << 20, 81);
     cluster.run_until(4_000, |cluster| cluster.sleeps());
-    let (mut client, key) = Client::with_key(&mut cluster, GROUP);
+    let (mut client, key) = Client::with_key(&mut cluster, G1);
     client.put(&mut cluster, &key, b"v");
-    let leader = cluster.leader(GROUP).expect("it has just written");
+    let leader = cluster.leader(G1).expect("it has just written");
     cluster.reactor_mut(leader).record_cpu_wait(cpu_wait);
-    let read = read_frame(GROUP, &key);
+    let read = read_frame(G1, &key);
     let (mut open, mut rounds) = (Vec::new(), 0);
-    // The last request has a beat and a round trip to be answered, and no later one to wake its group. A heartbeat takes longer.
+    // The extra rounds allow one batching interval and a round trip, but no heartbeat that could wake the group.
     for k in 0..REQUESTS + 7 {
         if k < REQUESTS {
             client.sequence += 1;

@@ -1,4 +1,4 @@
-//! Groups that join: they begin with a majority of their founders, and what is to be theirs is served meanwhile.
+//! Tests new groups: they start with a majority of their founders, and their future slots stay available meanwhile.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 use sunstar::placement::META;
@@ -18,7 +18,7 @@ fn started(nodes: u64, seed: u64) -> Cluster {
     Cluster::new(nodes, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
-/// The slots that a group serves by now, by what its leader says.
+/// Returns the slots that a group serves, according to its leader.
 fn served(cluster: &Cluster, group: GroupId) -> SlotSet {
     let served = cluster.leader(group).and_then(|node| cluster.reactor(node).served_slots(group));
     served.cloned().unwrap_or_default()
@@ -28,7 +28,7 @@ fn has_half(cluster: &Cluster, group: GroupId) -> bool {
     served(cluster, group).len() == u32::from(SLOT_COUNT) / 2
 }
 
-/// A founder is replaced in all groups, let in, and votes in all of them.
+/// Replaces a founder's disk in all `groups`, admits the node, and waits until it votes in each group.
 fn replace_everywhere(cluster: &mut Cluster, asked: NodeId, node: NodeId, groups: &[GroupId]) {
     for &group in groups {
         replace_in(cluster, group, asked, node);
@@ -42,7 +42,7 @@ fn replace_everywhere(cluster: &mut Cluster, asked: NodeId, node: NodeId, groups
     }
 }
 
-/// What a node tells a client of the shard map.
+/// Requests the shard map from a node, as a client would.
 pub(super) fn map_told(cluster: &mut Cluster, by: NodeId, connection: u64) -> ClusterView {
     let (connection, mut request) = (ConnectionId(connection), Vec::new());
     encode_map_request(1, &mut request);
@@ -56,13 +56,13 @@ pub(super) fn map_told(cluster: &mut Cluster, by: NodeId, connection: u64) -> Cl
     view.expect("one frame")
 }
 
-/// The slots that a client is told to ask `group` for.
+/// Returns the slots that `view` assigns to `group`.
 fn told_of(view: &ClusterView, group: GroupId) -> SlotSet {
     let runs = view.slots.iter().filter(|run| run.group == group);
     runs.flat_map(|run| run.first..=run.last).filter_map(Slot::new).collect()
 }
 
-/// The first configuration of the group names the disk that counts.
+/// The new group's initial configuration must name the founder's current disk.
 #[test]
 fn a_group_is_born_with_a_founder_that_was_replaced_before() {
     let mut cluster = started(3, 35);
@@ -70,20 +70,20 @@ fn a_group_is_born_with_a_founder_that_was_replaced_before() {
     replace_everywhere(&mut cluster, N3, N2, &[META, G1]);
     cluster.governed(N1, &JOIN);
     cluster.run_until(5_000, |cluster| has_half(cluster, G2));
-    // Its vote and its acknowledgements are needed now.
+    // Without node 1, the quorum depends on the replaced node.
     cluster.crash(N1);
     cluster.run_until(2_000, |cluster| has_half(cluster, G2));
     cluster.start(N1);
     cluster.assert_converges(2_000);
 }
 
-/// Its disk is full, or slow: it cannot keep the map that names the group.
+/// A founder with a full or slow disk cannot store the shard map that names the new group.
 #[test]
 fn a_group_is_born_without_a_founder_whose_disk_stands_still() {
     for seed in 40..extent(41, 43) {
         let mut cluster = started(3, seed);
         let asked = cluster.leader(META).expect("settled");
-        // Who gives slots away has to know to whom.
+        // The leader of the source group must learn of the destination group, so its disk has to work.
         let busy = [Some(asked), cluster.leader(G1)];
         let mut idle = (1..=3).map(NodeId).filter(|node| !busy.contains(&Some(*node)));
         let away = idle.next().expect("three");
@@ -134,7 +134,7 @@ fn a_group_is_born_without_a_founder_that_lost_its_disk_before_it_heard_of_it() 
     cluster.assert_converges(2_000);
 }
 
-/// What of its beginning came to the disks or did not is found there; so is what it said.
+/// A new group's startup must resume from whichever steps were durable at the crash.
 #[test]
 fn a_group_is_born_whenever_all_processes_die() {
     for seed in (60..90).step_by(extent(7, 1)) {
@@ -150,7 +150,7 @@ fn a_group_is_born_whenever_all_processes_die() {
     }
 }
 
-/// Clients go by the map. The owner before serves what the new one cannot take over.
+/// Clients route by the shard map, and the previous owner serves the slots until the new group can take over.
 #[test]
 fn clients_are_told_the_former_owner_until_the_new_group_has_a_leader() {
     let mut cluster = started(5, 70);

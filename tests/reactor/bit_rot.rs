@@ -1,14 +1,14 @@
-//! Bit rot: one bit of what a stopped node has on its disk, where it is likely to matter.
+//! Simulates bit rot by flipping one bit on a stopped node's disk, where it is likely to matter.
 
 use sunstar::base::GroupId;
 use sunstar::wal::{BatchView, SegmentId};
 
 use super::disk::Disk;
 
-/// What a disk writes as a whole: the part of a segment's first block that its header takes.
+/// The unit of atomic disk writes, in bytes. A segment's header occupies its first sector.
 const SECTOR: usize = 512;
 
-/// One bit that is wrong.
+/// The location of a bit to flip.
 #[derive(Debug)]
 pub(crate) struct BitRot {
     place: Target,
@@ -25,7 +25,7 @@ enum Target {
 }
 
 impl BitRot {
-    /// A bit of a snapshot, of a batch, or of anything in the log; nothing if the disk is blank.
+    /// Picks a bit in a snapshot, in a batch, or anywhere in the log. Returns `None` for a blank disk.
     pub(crate) fn choose(disk: &Disk, random: &mut fastrand::Rng) -> Option<Self> {
         let mask = 1 << random.u32(0..8);
         if random.u32(0..4) == 0 && !disk.snapshots.is_empty() {
@@ -42,7 +42,7 @@ impl BitRot {
                 let segment = random.choice(disk.log.files.keys().copied().collect::<Vec<_>>())?;
                 (segment, random.usize(0..disk.log.files[&segment].len()))
             }
-            // What was written last is the hardest to tell from what was never finished.
+            // Damage to the newest batches is the hardest to distinguish from a torn write.
             1..5 => byte_of(&batches[batches.len().saturating_sub(6)..], random)?,
             _ => byte_of(&batches, random)?,
         };
@@ -55,7 +55,7 @@ impl BitRot {
         Some(Self { place: Target::Segment(segment, at), mask, refusable })
     }
 
-    /// Flips it.
+    /// Flips the chosen bit on `disk`.
     pub(crate) fn apply(&self, disk: &mut Disk) {
         match self.place {
             Target::Segment(segment, at) => disk.segment_mut(segment)[at] ^= self.mask,
@@ -64,7 +64,7 @@ impl BitRot {
     }
 }
 
-/// A byte that means something, of one of these batches.
+/// Picks a byte that is not padding from one of `batches`.
 fn byte_of(
     batches: &[(SegmentId, &BatchView)],
     random: &mut fastrand::Rng,
@@ -77,7 +77,7 @@ pub(crate) fn offset(batch: &BatchView) -> usize {
     usize::try_from(batch.offset).expect("within a segment")
 }
 
-/// Header, table and payloads: 64 bytes, 40 for each record, and what it holds.
+/// Returns a batch's unpadded length: a 64-byte header, 40 bytes per record, and the payloads.
 fn length(batch: &BatchView) -> usize {
     let payloads: u64 = batch.records.iter().map(|record| record.bytes).sum();
     let length = 64 + 40 * batch.records.len() + usize::try_from(payloads).expect("in a batch");

@@ -1,4 +1,4 @@
-//! What a restarted replica says of its progress.
+//! Tests how a restarted replica reports its catch-up progress.
 
 use sunstar::base::{GroupId, Micros};
 use sunstar::kv::Limits;

@@ -1,4 +1,4 @@
-//! A client that sends one batch at a time, by hand.
+//! A minimal native-protocol client that sends one batch at a time.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, SessionId};
 use sunstar::wire::client::{
@@ -11,7 +11,7 @@ use super::cluster::{Cluster, for_each_frame};
 /// Rounds within which a healthy group answers.
 const ROUNDS: usize = 2_000;
 
-/// A reply, owned.
+/// A decoded reply that owns its data.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
     pub(crate) request: u64,
@@ -22,6 +22,7 @@ pub(crate) struct Reply {
 }
 
 /// One client with one session in one group.
+#[derive(Default)]
 pub(crate) struct Client {
     pub(crate) group: GroupId,
     pub(crate) session: SessionId,
@@ -44,7 +45,7 @@ impl Client {
         Self { group, session: SessionId(0), sequence: 0, requests: 0, number }
     }
 
-    /// One write, retried until a leader has applied it.
+    /// Performs one write, retrying until a leader has applied it.
     pub(crate) fn write(
         &mut self,
         cluster: &mut Cluster,
@@ -56,7 +57,7 @@ impl Client {
             self.sequence += 1;
             let frame = self.frame(kind, key, value);
             let (answer, _) = self.until_applied(cluster, frame).answers[0];
-            // Otherwise it was put off, until there is memory for it.
+            // `WindowExceeded` means that the write was deferred until memory is available.
             if answer.status != Status::WindowExceeded {
                 return answer;
             }
@@ -130,7 +131,7 @@ impl Client {
         });
     }
 
-    /// The write numbered `self.sequence`, as a frame with any request number.
+    /// Returns an encoder for the write numbered `self.sequence`, which takes the request number.
     pub(crate) fn frame(
         &self,
         kind: OperationKind,
@@ -211,7 +212,7 @@ impl Client {
         panic!("no leader applied it");
     }
 
-    /// Demands that all nodes read the same.
+    /// Asserts that every running node returns `value` for `key`.
     pub(crate) fn assert_reads(&mut self, cluster: &mut Cluster, key: &str, value: &[u8]) {
         for node in cluster.ids() {
             let reply = self.read(cluster, node, key);
@@ -223,10 +224,8 @@ impl Client {
 
 /// A key that `group` owns.
 pub(crate) fn key_of(cluster: &Cluster, group: GroupId, prefix: &str) -> String {
-    (0..1_000_000)
-        .map(|i| format!("{prefix}-{i}"))
-        .find(|key| cluster.group_of(key) == group)
-        .expect("every group owns slots")
+    let mut keys = (0..1_000_000).map(|i| format!("{prefix}-{i}"));
+    keys.find(|key| cluster.group_of(key) == group).expect("every group owns slots")
 }
 
 /// The reply that `bytes` hold.

@@ -1,4 +1,4 @@
-//! Times to live, whatever clocks do: log time counts what passes, and a wall clock never sets it.
+//! Tests TTLs under wrong clocks: log time counts elapsed time, and is never set from a wall clock.
 
 use sunstar::base::{AlignedBuf, NodeId, PeerCore, Slot, Term};
 use sunstar::reactor::{Input, PlacementOperation};
@@ -11,7 +11,7 @@ use super::expiry::{call, started};
 const ROUNDS: usize = 20_000;
 const DAY: i64 = 86_400_000_000;
 
-/// Demands that keys live as long as they are to, within a tenth of a second.
+/// Asserts that a key expires within 100 ms of its TTL.
 fn assert_time_passes(cluster: &mut Cluster, client: &mut Client) {
     let key = key_of(cluster, G1, "short-lived");
     call(cluster, client, &["SET", &key, "v", "PX", "500"]);
@@ -23,8 +23,7 @@ fn assert_time_passes(cluster: &mut Cluster, client: &mut Client) {
 
 /// Starts the leader anew with another wall clock, and lets it lead again.
 fn restart_leader(cluster: &mut Cluster, ahead: i64) {
-    let leader = cluster.leader(G1).expect("undisturbed");
-    cluster.crash(leader);
+    let leader = cluster.crash_leader(G1);
     cluster.run_rounds(300);
     cluster.wall_ahead.insert(leader, ahead);
     cluster.start(leader);
@@ -39,7 +38,7 @@ fn a_clock_that_is_wrong_at_a_start_destroys_nothing_and_stops_no_time() {
         restart_leader(&mut cluster, ahead);
         assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
         assert_time_passes(&mut cluster, &mut client);
-        // Its clock is set, and it is started again.
+        // The leader restarts with a corrected clock.
         restart_leader(&mut cluster, 0);
         assert!(client.get(&mut cluster, &key).is_some(), "it had a day to live");
         assert_time_passes(&mut cluster, &mut client);
@@ -60,7 +59,7 @@ fn wall_clocks_that_are_set_change_no_time_to_live() {
     }
 }
 
-/// Nobody counts while all are down: the wall clocks say how long that was, and the one that is wrong does not.
+/// Log time stops while all nodes are down. Wall clocks supply the outage's length, and a wrong one is ignored.
 #[test]
 fn an_outage_of_all_takes_the_time_it_took() {
     for wrong in [1, 2, 3].map(NodeId) {
@@ -76,7 +75,7 @@ fn an_outage_of_all_takes_the_time_it_took() {
             cluster.await_led(ROUNDS, 1);
             assert!(client.get(&mut cluster, &key).is_some(), "{wrong}, {ahead}: a day to live");
             assert_time_passes(&mut cluster, &mut client);
-            // Where one of the two that were asked first was behind, an hour may not have counted.
+            // The hour may not have counted if one of the first two clocks to be consulted was behind.
             if ahead > 0 {
                 assert_eq!(client.get(&mut cluster, &short), None, "{wrong}: ten minutes to live");
             }
@@ -90,8 +89,7 @@ fn a_start_waits_for_a_wall_clock_that_is_a_little_behind_the_log() {
     for (ahead, wait_ms) in [(0, 0..1), (-2_000_000, 1_900..2_001), (-DAY, 0..1), (DAY, 0..1)] {
         let (mut cluster, mut client, key) = started(19);
         call(&mut cluster, &mut client, &["SET", &key, "v"]);
-        let node = cluster.leader(G1).expect("undisturbed");
-        cluster.crash(node);
+        let node = cluster.crash_leader(G1);
         cluster.wall_ahead.insert(node, ahead);
         cluster.start(node);
         let lag = cluster.reactor(node).wall_clock_lag(cluster.now);
@@ -99,12 +97,11 @@ fn a_start_waits_for_a_wall_clock_that_is_a_little_behind_the_log() {
     }
 }
 
-/// A leader of the first release stamps what its wall clock shows. What it did stays; time goes on from there.
+/// A leader of the first release stamps entries with its wall clock. Log time must continue from such a stamp.
 #[test]
 fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     let (mut cluster, mut client, _) = started(18);
-    let ids = cluster.ids();
-    let (one, other) = (ids[0], ids[1]);
+    let (one, other) = (NodeId(1), NodeId(2));
     let group = cluster.replica(one, G1).expect("a member");
     let (previous_index, previous_term) = (group.last_index, group.term);
     let (term, commit_index) = (Term(previous_term.0 + 10), group.commit_index);
@@ -115,7 +112,7 @@ fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     builder.push_append(G1, term, head, [entry].into_iter());
     let mut frame = Vec::new();
     builder.finish(&mut frame);
-    // Its sender dies then, and whoever has the entry is elected.
+    // The sender then crashes, and the node that has the entry is elected.
     let from = PeerCore { node: other, core: sunstar::base::CoreId(0) };
     cluster.step(one, Input::PeerFrame { from, frame: &AlignedBuf::copy_of(&frame) });
     cluster.run_rounds(20);
@@ -127,7 +124,7 @@ fn stamps_of_an_old_leader_that_are_ahead_do_not_stop_time() {
     assert_time_passes(&mut cluster, &mut client);
 }
 
-/// A key that is to go at a date half a second from now, by clocks that are `ahead` of where they were, does.
+/// Asserts that a key with `PXAT` 500 ms from now expires on time, when the wall clocks are offset by `ahead`.
 fn assert_dates(cluster: &mut Cluster, client: &mut Client, ahead: i64) {
     let key = key_of(cluster, G1, "dated");
     let wall = (1_700_000_000_000_000 + cluster.now.0).checked_add_signed(ahead).expect("a date");
@@ -151,7 +148,7 @@ fn dates_go_by_the_clock_in_the_middle() {
         assert_dates(&mut cluster, &mut client, 0);
         cluster.set_wall(wrong, 0);
     }
-    // All are corrected, one after the other, and nobody is started anew.
+    // All clocks are corrected one after another, without a restart.
     for ahead in [DAY, -DAY] {
         for node in cluster.ids() {
             cluster.set_wall(node, ahead);
@@ -164,7 +161,7 @@ fn dates_go_by_the_clock_in_the_middle() {
     cluster.assert_replicas_agree();
 }
 
-/// The cluster began before its clocks were set: log time is two days from the date, for good.
+/// Starts a cluster and then shifts all wall clocks by `ahead`, so that log time permanently differs from the date.
 fn with_corrected_clocks(seed: u64, ahead: i64) -> (Cluster, Client, String) {
     let (mut cluster, mut client, key) = started(seed);
     call(&mut cluster, &mut client, &["SET", &key, "v", "EX", "86400"]);
@@ -214,7 +211,7 @@ fn keys_keep_their_time_to_live_in_a_group_with_another_log_time() {
     }
 }
 
-/// For a moment the leader knows of two wrong clocks, and learns better while the entry with their date is on its way.
+/// The leader briefly sees two wrong clocks, and one is corrected while the entry with their date is in flight.
 #[test]
 fn a_date_that_is_outdated_when_it_is_applied_is_corrected() {
     let (mut cluster, mut client, _) = started(22);

@@ -1,4 +1,4 @@
-//! The disk of a node: what is on it, what is still owed, and what a start finds.
+//! A node's simulated disk: its contents, its pending completions, and recovery from it.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,23 @@ use sunstar::wal::{
     LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, SegmentWrite, testing,
 };
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub(crate) log: testing::Disk,
     pub(crate) snapshots: BTreeMap<GroupId, (u64, Vec<u8>)>,
     /// Snapshots not renamed into place yet.
     pub(super) unfinished: BTreeMap<u64, Vec<u8>>,
-    /// The shard map, if one was ever told.
+    /// The encoded shard map, if the node has stored one.
     pub(super) map: Option<Vec<u8>>,
     pub(crate) users: UserTable,
 }
 
-/// What the disk owes the reactor.
+/// The result of a disk operation that has yet to be delivered to the reactor.
 pub(super) enum Completion {
     /// A write that is on the disk, as a whole, only when it completes.
     Log(LogWrite),
-    /// Of what is on the disk when the read is done.
+    /// A log read, which returns the disk's contents at the time of completion.
     Read(LogRead),
     Segment(SegmentId),
     NoSegment(SegmentId),
@@ -41,7 +41,7 @@ pub(super) enum Completion {
 }
 
 impl Disk {
-    /// What a read gives; nothing for any other completion.
+    /// Returns the bytes for a read completion, and an empty buffer for any other completion.
     pub(super) fn read(&self, completion: &Completion) -> Vec<u8> {
         let Completion::Read(LogRead { segment, offset, length, .. }) = completion else {
             return Vec::new();
@@ -90,7 +90,7 @@ impl Completion {
     }
 }
 
-/// What a start finds on a disk.
+/// Recovers the log and the snapshots from a disk, as a starting node does.
 pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogError> {
     let recovery = Recovery::new(config).with_payload_budget(payload_budget(64 << 10));
     let mut recovered = Recovered { log: disk.log.recover_with(recovery)?, ..Recovered::default() };

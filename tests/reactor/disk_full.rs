@@ -1,5 +1,4 @@
-//! Disks without room: writes are refused, reads and elections go on, leadership moves to where there is
-//! room, and it all heals without a restart.
+//! Tests full disks: writes are rejected, reads and elections continue, leaders move, and recovery needs no restart.
 
 use sunstar::base::NodeId;
 use sunstar::wire::client::{OperationKind, Outcome};
@@ -7,15 +6,15 @@ use sunstar::wire::client::{OperationKind, Outcome};
 use super::client::Client;
 use super::cluster::{Cluster, G1};
 
-/// So small that some writes fill it.
+/// A segment size so small that a few dozen writes fill a segment.
 const SEGMENT_BYTES: usize = 256 << 10;
 const VALUE: [u8; 4 << 10] = [7; 4 << 10];
-/// Rounds in which a full disk is asked for room again, at least once.
+/// The number of rounds within which a node retries allocating on a full disk.
 const NOTICED: usize = 1_500;
 
 fn started(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
-    // No snapshot gives a segment back.
+    // The high limit prevents snapshots from freeing segments.
     cluster.live_segments_max = 1_000;
     cluster.restart_each(cluster.ids());
     cluster.led_within(2_000, 1)
@@ -38,7 +37,7 @@ fn fill(cluster: &mut Cluster, client: &mut Client, key: &str, nodes: &[NodeId])
     panic!("never full");
 }
 
-/// One attempt at a put, by the leader.
+/// Sends one put to the leader, without retrying, and returns the outcome.
 fn put(cluster: &mut Cluster, client: &mut Client, key: &str) -> Outcome {
     let leader = cluster.await_leader(2_000, G1);
     let frame = client.frame(OperationKind::Put, key, &VALUE);
@@ -82,8 +81,7 @@ fn a_disk_without_room_for_a_second_spare_is_not_full_before_the_first_is_used()
     cluster.run_until(100, |cluster| cluster.leader(G1).is_some_and(|other| other != leader));
 }
 
-/// A log that grew for want of snapshots has many spares when one is made at last. The next that finds no
-/// room takes theirs.
+/// A log that grew long has many spare segments after its first snapshot. A later snapshot may use their space.
 #[test]
 fn a_snapshot_without_room_gets_that_of_spare_segments() {
     let (mut cluster, mut client, key) = started(6).with_client();
@@ -109,10 +107,9 @@ fn a_follower_with_a_full_disk_keeps_room_for_votes_and_catches_up() {
     let (leader, follower) = cluster.leader_and_follower(G1);
     fill(&mut cluster, &mut client, &key, &[follower]);
     client.put_times(&mut cluster, &key, 300, &VALUE);
-    let other = cluster.ids().into_iter().find(|id| ![leader, follower].contains(id));
-    let other = other.expect("three nodes");
+    let other = cluster.others(leader)[1];
     assert!(!cluster.is_settled(), "the follower has no room for all this");
-    // Elections, each of which needs its vote, and a restart, whose log goes on where it was.
+    // Each election needs the full follower's vote. After a restart, its log must continue where it ended.
     for round in 0..10 {
         cluster.crash(leader);
         if round == 5 {
@@ -136,7 +133,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     for id in cluster.ids() {
         assert_eq!(client.read(&mut cluster, id, &key).outcome, Outcome::Ok, "{id}");
     }
-    // Not for want of time: it stays so, through elections and restarts.
+    // Writes stay rejected through elections and restarts.
     for id in cluster.ids() {
         cluster.crash(id);
         cluster.run_until(5_000, |cluster| cluster.leader(G1).is_some_and(|by| by != id));
@@ -163,9 +160,7 @@ fn a_snapshot_without_room_is_made_later() {
     client.put_times(&mut cluster, &key, 100, &VALUE);
     assert_eq!(cluster.status(one).snapshots, before, "there is no room for it");
     cluster.full.clear();
-    cluster.run_until(10_000, |cluster| {
-        cluster.is_settled() && cluster.status(one).snapshots > before
-    });
+    cluster.settle_when(10_000, |cluster| cluster.status(one).snapshots > before);
     cluster.assert_replicas_agree();
 }
 

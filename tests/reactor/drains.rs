@@ -1,4 +1,4 @@
-//! A node is drained while clients write to every group: who serves them changes hands, and they do not notice.
+//! Tests that clients which write to every group are not interrupted while a node is drained.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId};
 use sunstar::reactor::{Input, PlacementOperation};
@@ -12,17 +12,17 @@ const GROUPS: u32 = 4;
 const SEGMENT_BYTES: usize = 4 << 20;
 /// Rounds after which leaders have led for so long that they may hand over.
 const STEADY: usize = 1_000;
-/// Rounds: what it takes to miss a leader.
+/// The election timeout, in rounds.
 const ELECTION_TIMEOUT: usize = 100;
 
-/// One write after the other to one group, each sent to who leads as far as is known.
+/// A client that sends one write after another to the last known leader of a group.
 pub(super) struct Writer {
     pub(super) client: Client,
     key: String,
     target: NodeId,
     pub(super) redirects: usize,
     sent: Option<ConnectionId>,
-    /// Rounds that the write under way has waited, and the most that any has.
+    /// The rounds that the write in flight has waited, and (next field) the longest wait so far.
     waits: usize,
     longest: usize,
 }

@@ -1,5 +1,4 @@
-//! Blank disks: a first start takes all members, once; and a disk that was wiped is never taken for one
-//! that was always blank.
+//! Tests blank disks: only the first start needs all members, and a wiped disk is never mistaken for a new one.
 
 use sunstar::base::NodeId;
 use sunstar::reactor::PlacementOperation;
@@ -12,14 +11,14 @@ use super::governance::add_node;
 const N4: NodeId = NodeId(4);
 const SEGMENT_BYTES: usize = 128 << 10;
 
-/// Three nodes that have not met yet: none of them runs.
+/// Creates three stopped nodes that have never run.
 fn three_blank_nodes(seed: u64) -> Cluster {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
     cluster.before_the_first_start();
     cluster
 }
 
-/// Three nodes with something in the group, of which n1 and n2 alone have the last of it.
+/// Starts three nodes, stops n3, and commits writes that only n1 and n2 have.
 fn three_nodes_of_which_one_is_behind(seed: u64) -> (Cluster, Client, String) {
     let (mut cluster, mut client, key) =
         Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1).with_client();
@@ -28,7 +27,7 @@ fn three_nodes_of_which_one_is_behind(seed: u64) -> (Cluster, Client, String) {
     (cluster, client, key)
 }
 
-/// For two thousand rounds nobody leads, and those named are in doubt.
+/// Asserts that no leader is elected for 2,000 rounds, and that the nodes `in_doubt` suspect total data loss.
 fn nobody_leads(cluster: &mut Cluster, in_doubt: &[NodeId]) {
     cluster.assert_leaderless(2_000, G1, "there is no majority that could know");
     for &id in in_doubt {
@@ -47,7 +46,7 @@ fn a_first_start_takes_no_election_timeout() {
     for seed in 0..20 {
         let mut cluster = three_blank_nodes(seed);
         cluster.start_each([N1, N2, N3]);
-        // An election timeout has 100.
+        // An election timeout would take 100 rounds.
         forms(&mut cluster, 30);
         assert_eq!(cluster.leader(G1), Some(N1), "as preferred");
     }
@@ -59,7 +58,7 @@ fn a_first_start_waits_for_the_last_member_and_says_for_whom() {
     cluster.start_each([N1, N2]);
     nobody_leads(&mut cluster, &[N1, N2]);
     assert_eq!(cluster.brief(N1)[0].awaits, [N3]);
-    // Stopped and started, they still wait.
+    // The nodes still wait after a restart.
     cluster.restart(N2);
     nobody_leads(&mut cluster, &[N1, N2]);
     cluster.start(N3);
@@ -71,7 +70,7 @@ fn after_the_first_start_any_majority_will_do() {
     for seed in 0..10 {
         let mut cluster = three_blank_nodes(seed);
         cluster.start_each([N1, N2, N3]);
-        // Certain everywhere, and nothing else was written yet.
+        // The nodes crash soon after they have ruled out data loss, before any client has written.
         cluster.run_until(100, |cluster| cluster.is_certain());
         cluster.run_rounds(3);
         cluster.crash_each([N1, N2, N3]);
@@ -91,7 +90,7 @@ fn a_wiped_node_does_not_vote_with_one_that_has_not_met_its_old_life() {
     nobody_leads(&mut cluster, &[N2]);
     cluster.start(N1);
     assert_eq!(client.get(&mut cluster, &key), Some(b"kept".repeat(20)));
-    // All others have spoken: n2 is repaired.
+    // n2 is repaired once all other members have responded.
     forms(&mut cluster, 2_000);
     cluster.assert_replicas_agree();
 }
@@ -131,7 +130,7 @@ fn a_wiped_member_that_was_no_founder_does_not_vote_either() {
     cluster.crash(N2);
     client.write(&mut cluster, OperationKind::Append, &key, b"kept");
     cluster.crash(N4);
-    // Only its core's files are gone: it has its name and the map.
+    // n4 loses only its core's files, and keeps its identity and the shard map.
     cluster.join(N4, N1);
     cluster.run_until(1_000, |cluster| !cluster.brief(N4).is_empty());
     cluster.crash(N1);
@@ -139,10 +138,9 @@ fn a_wiped_member_that_was_no_founder_does_not_vote_either() {
     nobody_leads(&mut cluster, &[]);
     cluster.start(N1);
     assert_eq!(client.get(&mut cluster, &key), Some(b"kept".to_vec()));
-    cluster.run_until(2_000, |cluster| {
+    cluster.assert_agree_once(2_000, |cluster| {
         cluster.brief(N4).first().is_some_and(|it| it.doubt.is_none() && it.keys == 1)
     });
-    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -154,7 +152,7 @@ fn two_wiped_nodes_do_not_elect_each_other() {
         cluster.start(id);
     }
     nobody_leads(&mut cluster, &[N2, N3]);
-    // n1 alone knows something. It is for an operator to say that this is all there is.
+    // Only n1 has data, and only an operator can declare that data complete.
     cluster.start(N1);
     nobody_leads(&mut cluster, &[N2, N3]);
 }
@@ -165,7 +163,7 @@ fn doubt_is_on_the_disk_before_anything_else() {
     cluster.start(N3);
     cluster.crash(N2);
     cluster.forget(N2);
-    // It is sent entries, and acknowledges them provisionally; n3 says nothing to it.
+    // n2 receives entries and acknowledges them provisionally, but gets no message from n3.
     cluster.cuts.insert((N3, N2));
     cluster.start(N2);
     cluster.run_until(500, |cluster| {

@@ -1,4 +1,4 @@
-//! How segments of the log become free: by snapshots, or by writing again what little is needed of them.
+//! Tests how log segments are freed: by snapshots, or by copying their few live entries forward.
 
 use std::cell::Cell;
 
@@ -10,21 +10,20 @@ use super::cluster::{Cluster, N1};
 
 const SEGMENT_BYTES: usize = 256 << 10;
 
-/// Half a segment is this group's.
+/// The group that fills half of each segment.
 const BUSY: GroupId = GroupId(1);
 
-/// Writes its one key again and again: a twentieth of a segment, of which a snapshot keeps next to nothing.
+/// The group that overwrites one key. It fills a twentieth of each segment, but its snapshot is tiny.
 const REPETITIVE: GroupId = GroupId(2);
 
-/// Has one write.
+/// The group that receives a single write.
 const RARE: GroupId = GroupId(3);
 
 #[test]
 fn what_a_snapshot_says_shorter_is_not_written_again() {
     let mut cluster = Cluster::new(3, 3, SEGMENT_BYTES, 1);
-    cluster.run_until(2_000, |cluster| {
-        [BUSY, REPETITIVE, RARE].iter().all(|group| cluster.leader(*group).is_some())
-    });
+    let groups = [BUSY, REPETITIVE, RARE];
+    cluster.run_until(2_000, |cluster| groups.iter().all(|group| cluster.leader(*group).is_some()));
     let mut client = |number, group| {
         let client = Client::open(&mut cluster, number, group);
         (client, key_of(&cluster, group, "k"))
@@ -51,7 +50,7 @@ fn what_a_snapshot_says_shorter_is_not_written_again() {
     cluster.assert_replicas_agree();
 }
 
-/// A leader that was elected while its clients sent their frames again meets as many in one turn.
+/// A new leader can receive this many frames in one turn if clients retried during the election.
 #[test]
 fn the_frames_of_one_turn_may_exceed_a_segment() {
     let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 1);
@@ -128,7 +127,7 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce_or_the_keys_are_g
     assert!(emptied < paced / 3, "{paced}, {emptied}");
 }
 
-/// The simulator's states fit into one piece of a snapshot, so its faults never meet one that waits for its pace.
+/// The simulator's states fit into one snapshot chunk, so its faults never hit a rate-limited snapshot.
 #[test]
 fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
     const KEYS: usize = 100;
@@ -209,14 +208,12 @@ fn a_nearly_full_node_writes_few_snapshots_and_gives_its_disk_back_once_it_is_em
 #[test]
 fn a_follower_that_is_stuck_in_an_idle_group_keeps_a_bounded_log() {
     let mut cluster = Cluster::new(3, 3, SEGMENT_BYTES, 1);
-    cluster.entries_memory_max = SEGMENT_BYTES as u64;
-    cluster.restart_all();
-    cluster
-        .run_until(5_000, |it| it.leader(BUSY).and(it.leader(RARE)).is_some() && it.is_settled());
+    cluster.restart_with_entry_cache(SEGMENT_BYTES as u64);
+    cluster.settle_when(5_000, |it| it.leader(BUSY).and(it.leader(RARE)).is_some());
     let leader = cluster.leader(RARE).expect("it has one");
     let leads = |id| [Some(leader), cluster.leader(BUSY)].contains(&Some(id));
     let stuck = cluster.ids().into_iter().find(|&id| !leads(id)).expect("one of three");
-    // Writes a group's one key for so many segments. Returns the most segments that the leader had.
+    // Overwrites one key until `segments` segments are filled. Returns the leader's peak segment count.
     let write = |cluster: &mut Cluster, group: GroupId, segments: usize| {
         let (mut client, key) =
             (Client::open(cluster, group.0.into(), group), key_of(cluster, group, "k"));

@@ -1,4 +1,4 @@
-//! Clients of Redis at the gateway of one node, or of each, before real reactors.
+//! A test harness that connects Redis clients to real reactors, through a gateway on one node or on each.
 
 mod gateways;
 mod steps;
@@ -21,10 +21,10 @@ use super::cluster::Cluster;
 
 const ROUNDS: usize = 5_000;
 
-/// Where the gateway's connections to reactors begin to be counted: clients of Redis have lower ones.
+/// The first ID of the connections from gateways to reactors. Redis clients have lower IDs.
 const NATIVE: u64 = 1 << 32;
 
-/// Plus a gateway's node: the connection for the reads of its barriers.
+/// The base ID of the connections for barrier reads. Each gateway adds its node ID.
 const BARRIERS: u64 = 2 * NATIVE;
 
 /// The node of [`Door::gateway`].
@@ -39,27 +39,27 @@ pub(crate) struct Door {
     others: BTreeMap<NodeId, Gateway>,
     homes: BTreeMap<ConnectionId, NodeId>,
     keepers: BTreeMap<NodeId, users::Keeper>,
-    /// By the gateway's node and its name for the connection.
+    /// The connections to reactors, by the gateway's node and the gateway's connection ID.
     links: BTreeMap<(NodeId, ConnectionId), Link>,
     links_made: u64,
-    /// Pairs (gateway, node) between which everything waits, in both directions.
+    /// The pairs (gateway, node) whose traffic is delayed in both directions.
     pub(crate) stalled: BTreeSet<(NodeId, NodeId)>,
-    /// Rounds for which a link stalls by itself now and then, at most.
+    /// The longest random stall of a link, in rounds.
     pub(crate) delay_max: u64,
     random: fastrand::Rng,
-    /// What clients were sent and have not looked at.
+    /// The unread reply bytes of each client.
     sent: BTreeMap<ConnectionId, Vec<u8>>,
-    /// All that the gateway has sent to reactors.
+    /// The frames that the gateways have sent to reactors.
     pub(crate) frames: Vec<u8>,
-    /// Clients whose sockets take nothing, and those that the gateway has closed.
+    /// The clients whose sockets accept no data, and (next field) the clients that the gateway has closed.
     pub(crate) stuck: Vec<ConnectionId>,
     pub(crate) closed: Vec<ConnectionId>,
-    /// Whether work across groups is atomic, and whether the gateway is shown what is unfinished.
+    /// Whether cross-group commands are atomic, and (next field) whether gateways resolve abandoned transactions.
     is_atomic: bool,
     pub(crate) resolves: bool,
     /// Frames that contain these bytes do not arrive.
     pub(crate) lost: Option<&'static [u8]>,
-    /// No reply arrives once a frame has contained these.
+    /// A byte pattern. Once a sent frame contains it, all replies from reactors are dropped.
     pub(crate) deaf_after: Option<&'static [u8]>,
     is_deaf: bool,
 }
@@ -67,7 +67,7 @@ pub(crate) struct Door {
 /// A gateway's connection to a reactor.
 struct Link {
     node: NodeId,
-    /// The reactor's name for it.
+    /// The reactor's ID for this connection.
     remote: ConnectionId,
     /// Frames that wait for the end of a stall.
     unsent: Vec<u8>,
@@ -79,7 +79,7 @@ impl Door {
         Self::of_version(nodes, forward, ClusterVersion::NEWEST)
     }
 
-    /// The same of a cluster that stays at a version.
+    /// Starts a cluster of three groups that stays at cluster version `newest`.
     pub(crate) fn of_version(nodes: u64, forward: bool, newest: ClusterVersion) -> Self {
         Self::of_groups(nodes, 3, forward, newest)
     }
@@ -125,39 +125,36 @@ impl Door {
         gateway.set_cluster_version(newest);
         gateway.enable_tracking_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
-        let (others, homes, links, links_made, stalled, delay_max) = Default::default();
-        let (sent, frames, stuck, closed, is_atomic, resolves, lost, deaf_after, is_deaf) =
-            Default::default();
         Self {
             cluster,
             gateway,
             settings,
-            others,
-            homes,
+            others: BTreeMap::new(),
+            homes: BTreeMap::new(),
             keepers: BTreeMap::new(),
-            links,
-            links_made,
-            stalled,
-            delay_max,
+            links: BTreeMap::new(),
+            links_made: 0,
+            stalled: BTreeSet::new(),
+            delay_max: 0,
             random: fastrand::Rng::with_seed(0),
-            sent,
-            frames,
-            stuck,
-            closed,
-            is_atomic,
-            resolves,
-            lost,
-            deaf_after,
-            is_deaf,
+            sent: BTreeMap::new(),
+            frames: Vec::new(),
+            stuck: Vec::new(),
+            closed: Vec::new(),
+            is_atomic: false,
+            resolves: false,
+            lost: None,
+            deaf_after: None,
+            is_deaf: false,
         }
     }
 
-    /// One that forwards, and commits across groups.
+    /// Starts a cluster whose gateway forwards commands and commits atomically across groups.
     pub(crate) fn atomic(nodes: u64) -> Self {
         Self::new(nodes, true).committing()
     }
 
-    /// The same on one node, with so many groups that stay at a version.
+    /// Starts a cluster like `atomic`, with one node and `groups` groups, that stays at cluster version `newest`.
     pub(crate) fn atomic_of(groups: u32, newest: ClusterVersion) -> Self {
         Self::of_groups(1, groups, true, newest).committing()
     }
@@ -168,7 +165,7 @@ impl Door {
         door
     }
 
-    /// The gateways learn of their nodes' newest maps, of the leaders, and of who is down.
+    /// Gives each gateway its node's newest shard map, the current leaders, and the nodes that are down.
     pub(crate) fn update_view(&mut self) {
         let mut view = view(&self.cluster);
         view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
@@ -178,14 +175,14 @@ impl Door {
         }
     }
 
-    /// Milliseconds until commands are answered, and the answers.
+    /// Runs commands, and returns the elapsed milliseconds and the replies.
     pub(crate) fn time(&mut self, client: ConnectionId, commands: &str) -> (u64, String) {
         let before = self.cluster.now;
         let replies = self.say(client, commands);
         (self.cluster.now.since(before).0 / 1_000, replies)
     }
 
-    /// The same with the number of frames that they take.
+    /// Runs commands, and returns the number of frames sent to reactors and the replies.
     pub(crate) fn count_frames(&mut self, client: ConnectionId, commands: &str) -> (usize, String) {
         let before = self.frames.len();
         let replies = self.say(client, commands);
@@ -197,13 +194,13 @@ impl Door {
         contains(&self.frames, Some(part))
     }
 
-    /// As [`say`](Self::say), for a tenth of a second.
+    /// Sends commands and returns the replies that arrive within 100 ms.
     pub(crate) fn say_briefly(&mut self, client: ConnectionId, commands: &str) -> String {
         self.ask(client, commands);
         self.hear(client)
     }
 
-    /// Client number `client` connects.
+    /// Connects the client with the number `client`.
     pub(crate) fn connect(&mut self, client: u64) -> ConnectionId {
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
         let connection = ConnectionId(client);
@@ -212,19 +209,19 @@ impl Door {
         connection
     }
 
-    /// A client sends commands, one a line; what it is answered, with spaces for line ends.
+    /// Sends one command per line, and returns the replies with spaces in place of line ends.
     pub(crate) fn say(&mut self, client: ConnectionId, commands: &str) -> String {
         self.ask(client, commands);
         self.hear_all(client)
     }
 
-    /// The same, and nobody waits for the answers.
+    /// Sends one command per line, without waiting for the replies.
     pub(crate) fn ask(&mut self, client: ConnectionId, commands: &str) {
         let (lines, now) = (format!("{commands}\r\n"), self.cluster.now);
         self.gateway_of(client).on_input(client, lines.as_bytes(), now);
     }
 
-    /// A client sends bytes in pieces, as a socket would bring them; what it is answered.
+    /// Sends raw bytes in chunks, as a socket would deliver them, and returns the raw replies.
     pub(crate) fn exchange(&mut self, client: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         for piece in bytes.chunks(256 << 10) {
             self.gateway.on_input(client, piece, self.cluster.now);
@@ -234,12 +231,12 @@ impl Door {
         self.sent.remove(&client).unwrap_or_default()
     }
 
-    /// What a client was sent and has not looked at.
+    /// Takes a client's unread replies.
     pub(crate) fn heard(&mut self, client: ConnectionId) -> String {
         on_one_line(&self.sent.remove(&client).unwrap_or_default())
     }
 
-    /// Each line's command, and behind `=>` the reply to it.
+    /// Runs lines of the form `command => reply`, and asserts each reply.
     pub(crate) fn script(&mut self, client: ConnectionId, lines: &str) {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (command, expected) = line.split_once(" => ").expect("a command and its reply");
@@ -247,7 +244,7 @@ impl Door {
         }
     }
 
-    /// Lets time pass until all is answered.
+    /// Runs until every command is answered.
     pub(crate) fn settle(&mut self) {
         for _ in 0..ROUNDS {
             self.pump();
@@ -259,12 +256,12 @@ impl Door {
         panic!("something is under way for ever");
     }
 
-    /// What a client was told since it last said something, after a tenth of a second more.
+    /// Runs for 100 ms and returns the client's unread replies.
     pub(crate) fn hear(&mut self, client: ConnectionId) -> String {
         self.hear_after(client, 100)
     }
 
-    /// A client sends one command with arguments of any length, and nobody waits for the answer.
+    /// Sends one command with arguments of any length, without waiting for the reply.
     pub(crate) fn ask_with(&mut self, client: ConnectionId, args: &[&str]) {
         let mut request = format!("*{}\r\n", args.len()).into_bytes();
         for argument in args {
@@ -273,7 +270,7 @@ impl Door {
         self.gateway.on_input(client, &request, self.cluster.now);
     }
 
-    /// So many milliseconds pass.
+    /// Runs `rounds` rounds of one millisecond each.
     pub(crate) fn pass(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.pump();
@@ -282,7 +279,7 @@ impl Door {
         self.pump();
     }
 
-    /// A node that is not the first ends, with its gateway.
+    /// Crashes a node other than the first, together with its gateway.
     pub(crate) fn crash(&mut self, node: NodeId) {
         self.kill_gateway(node, true);
         self.cluster.crash(node);
@@ -293,7 +290,7 @@ impl Door {
         }
     }
 
-    /// The gateway dies with its clients, and a new one starts. `is_noticed`: the nodes see its connections close.
+    /// Restarts the first gateway, dropping its clients. If `is_noticed`, the nodes see its connections close.
     pub(crate) fn restart(&mut self, is_noticed: bool) {
         self.drop_links(FIRST, is_noticed);
         self.keepers.remove(&FIRST);
@@ -316,7 +313,7 @@ impl Door {
         }
     }
 
-    /// A turn of every node.
+    /// Runs one event-loop turn of every node and gateway.
     fn round(&mut self) {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
@@ -340,8 +337,8 @@ impl Door {
             if !link.unsent.is_empty() {
                 self.cluster.send(link.node, link.remote, std::mem::take(&mut link.unsent));
             }
-            if let Some(bytes) = self.cluster.replies.remove(&link.remote).filter(|_| !self.is_deaf)
-            {
+            let replies = self.cluster.replies.remove(&link.remote);
+            if let Some(bytes) = replies.filter(|_| !self.is_deaf) {
                 gateway.on_native_input(connection, &bytes, now);
             }
             if self.random.u64(0..=self.delay_max) == 0 {
@@ -427,7 +424,7 @@ impl Door {
         }
     }
 
-    /// Greetings are answered here, as sockets do; the rest is for the reactors.
+    /// Forwards a gateway's frames to a reactor. Handshakes are answered here, in place of the socket layer.
     fn send(&mut self, at: NodeId, connection: ConnectionId) {
         let Link { node, remote, stalled_until, .. } = self.links[&(at, connection)];
         let (now, lost) = (self.cluster.now, self.lost);

@@ -1,4 +1,4 @@
-//! The shard master: what it is asked, how its map comes to all nodes, and members that follow it.
+//! Tests the shard master: its requests, the distribution of its map, and the membership changes that follow.
 
 use sunstar::base::{GroupId, NodeId, SlotSet};
 use sunstar::placement::META;
@@ -36,7 +36,7 @@ pub(super) fn view(cluster: &mut Cluster, at: u64) -> PlacementView {
     panic!("n{at} is never answered");
 }
 
-/// Whether all running nodes go by the map of `epoch`.
+/// Returns whether all running nodes have the shard map of `epoch`.
 fn all_know(cluster: &Cluster, epoch: u64) -> bool {
     cluster.ids().into_iter().all(|id| cluster.map_of(id).epoch == epoch)
 }
@@ -80,7 +80,7 @@ fn the_map_and_the_master_outlive_their_processes() {
     cluster.assert_replicas_agree();
 }
 
-/// A leader answers when it can, and does not know that whoever asked has died since.
+/// A leader may respond late, without knowing that the requesting node has restarted since.
 #[test]
 fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
     let mut cluster = started(3, 2, 6);
@@ -141,7 +141,7 @@ fn a_node_that_was_away_or_missed_it_is_told_the_map() {
     cluster.run_until(3_000, |cluster| all_know(cluster, 3));
 }
 
-/// The meta group's leader may be a node that one whose map is old does not let in.
+/// A node with an old shard map may reject the node that leads the meta group.
 #[test]
 fn a_node_that_is_not_reached_by_the_meta_groups_leader_is_told_the_map_by_others() {
     let mut cluster = started(3, 1, 8);
@@ -152,7 +152,7 @@ fn a_node_that_is_not_reached_by_the_meta_groups_leader_is_told_the_map_by_other
     cluster.cut(leader, away);
     cluster.start(away);
     cluster.run_until(1_000, |cluster| all_know(cluster, 2));
-    // The same while it is up all the time, and where the one who knows was not heard at first.
+    // The map also spreads without a restart, and when the link to the informed node is down at first.
     cluster.governed(other, &add_node(5));
     cluster.run_until(1_000, |cluster| all_know(cluster, 3));
     cluster.cut(other, away);
@@ -184,7 +184,7 @@ fn a_drained_node_holds_nothing_and_can_be_removed() {
     assert_eq!(view(&mut cluster, 3).nodes.len(), 3);
 }
 
-/// Who leads the meta group may have missed that a group took the node in, and that group may stand still.
+/// The meta group's leader may have missed that a group added the node, and that group may be unavailable.
 #[test]
 fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     let mut cluster = started(7, 2, 12);
@@ -213,13 +213,13 @@ fn a_node_stays_until_every_group_has_said_that_it_is_out() {
     cluster.governed(master, &remove);
 }
 
-/// What is in the log already may give slots or replicas to what is to go.
+/// A change that is already in the log may assign slots or replicas to the group or node being removed.
 #[test]
 fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
     let mut cluster = started(4, 2, 8);
     let group = GroupId(2);
     let leader = cluster.leader(META).expect("settled");
-    // As far as is known, every group is where the map has it.
+    // The test first waits until every group has reported the current epoch.
     let known = |view: &PlacementView| {
         let there = |it: &GroupPlacement| it.progress.is_some_and(|at| at.epoch == view.epoch);
         view.groups.iter().all(there)
@@ -233,7 +233,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
         PlacementOperation::Drain { node: NodeId(1) },
         PlacementOperation::RemoveNode { node: NodeId(1) },
     ];
-    // All of them at once: when the leader looks at one, those before it are in its log.
+    // All changes arrive at once, so the leader validates each while the earlier ones are only in its log.
     for (ticket, operation) in (100..).zip(&changes) {
         cluster.step(leader, Input::Placement { ticket, operation: operation.clone() });
     }
@@ -250,7 +250,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
     assert_eq!(*served, SlotSet::full(), "no slot went with the group");
 }
 
-/// It may hold replicas: that it still does is not what is to be waited for.
+/// Removing a node that is not drained must be rejected outright, instead of waiting for its replicas to leave.
 #[test]
 fn who_may_have_replicas_or_slots_is_told_to_give_them_away_first() {
     let mut cluster = started(4, 2, 9);
@@ -272,8 +272,7 @@ fn a_new_node_takes_its_share_of_the_replicas() {
     cluster.governed(NodeId(1), &add_node(4));
     cluster.run_until(1_000, |cluster| all_know(cluster, 2));
     cluster.join(NodeId(4), NodeId(2));
-    let drain = PlacementOperation::Drain { node: NodeId(2) };
-    cluster.governed(NodeId(4), &drain);
+    cluster.governed(NodeId(4), &PlacementOperation::Drain { node: NodeId(2) });
     cluster.run_until(20_000, |cluster| cluster.replicas(NodeId(2)).is_empty());
     assert_eq!(cluster.holders(META), nodes(&[1, 3, 4]));
     cluster.assert_converges(2_000);
@@ -291,14 +290,14 @@ fn a_drain_goes_on_under_another_leader_after_every_process_died() {
     cluster.assert_converges(2_000);
 }
 
-/// The new members are those that vote still; others are about to.
+/// The shard map returns to the current voters while a change to other voters is pending.
 #[test]
 fn a_change_on_its_way_is_undone_when_the_map_goes_back() {
     let mut cluster = started(4, 1, 10);
     let members = cluster.mapped_members(NodeId(1), G1);
     let other = (1..=4).map(NodeId).find(|node| !members.contains(node)).expect("one of four");
     let asked = members[1];
-    // It does not catch up, so that the change waits for it.
+    // The new member cannot catch up, so the change waits for it.
     cluster.held.insert(other);
     cluster.governed(asked, &PlacementOperation::Drain { node: members[0] });
     cluster.run_rounds(200);
@@ -312,7 +311,7 @@ fn a_change_on_its_way_is_undone_when_the_map_goes_back() {
     assert_eq!((cluster.holders(G1), cluster.holders(META)), (members.clone(), members));
 }
 
-/// A change of members waits for all who are to come, and the map may give one of them up.
+/// A membership change waits for all new members, and the shard map may drop one of them meanwhile.
 #[test]
 fn a_change_that_waits_for_a_node_gives_way_when_the_map_names_another() {
     let mut cluster = started(5, 1, 11);
@@ -326,21 +325,20 @@ fn a_change_that_waits_for_a_node_gives_way_when_the_map_names_another() {
     cluster.run_rounds(200);
     cluster.governed(asked, &PlacementOperation::Drain { node: away });
     cluster.run_until(5_000, |cluster| {
-        let holders = cluster.holders(G1);
-        !wanted(cluster).contains(&away)
-            && wanted(cluster).iter().all(|node| holders.contains(node))
+        let (holders, wanted) = (cluster.holders(G1), wanted(cluster));
+        !wanted.contains(&away) && wanted.iter().all(|node| holders.contains(node))
     });
     cluster.run_until(5_000, |cluster| !cluster.holders(G1).contains(&members[0]));
 }
 
-/// Whoever waits for the members of a change waits for what the shard master has heard.
+/// Callers that wait for a membership change depend on the progress reported to the shard master.
 #[test]
 fn the_shard_master_hears_of_new_members_however_late_they_come() {
     let mut cluster = started(5, 3, 12);
     let (group, drained) = (GroupId(3), NodeId(5));
     let members = |cluster: &Cluster| cluster.mapped_members(NodeId(3), group);
     let before = members(&cluster);
-    // No other group is on that node, and no leader changes: a new one would tell everything anew.
+    // The drained node hosts no other group and leads none, because a new leader would report everything again.
     let leaders = [META, group].map(|group| cluster.leader(group).expect("settled"));
     assert!(cluster.replicas(drained).len() == 1 && !leaders.contains(&drained), "{before:?}");
     cluster.held.insert(NodeId(1));
@@ -376,7 +374,7 @@ fn members_that_an_administrator_chose_stay_until_the_map_says_otherwise() {
     let group = view(&mut cluster, 1).groups[0].clone();
     assert_eq!((&group.members, group.members_epoch), (&sorted, 1), "it took note");
     assert!(sorted.contains(&group.preferred_leader), "{group:?}");
-    // So a node is drained of what it was given by hand.
+    // A drain therefore also removes replicas that an administrator placed.
     cluster.governed(NodeId(1), &add_node(5));
     cluster.join(NodeId(5), NodeId(1));
     cluster.governed(NodeId(1), &PlacementOperation::Drain { node: other });
@@ -403,7 +401,7 @@ fn a_drained_node_gives_up_what_it_only_learns() {
     cluster.run_until(5_000, |cluster| cluster.replicas(other).is_empty());
 }
 
-/// A voter that is replaced goes on as a learner, also while a change waits that puts it out.
+/// A replaced voter continues as a learner, even while a change that removes it is pending.
 #[test]
 fn nothing_is_left_on_a_node_that_was_replaced_while_it_was_drained() {
     let mut cluster = started(5, 3, 15);
@@ -428,7 +426,7 @@ fn a_leader_that_an_administrator_chose_stays() {
         let (leader, node) = cluster.leader_and_follower(G1);
         let members = cluster.administer(leader, G1, GroupOperation::Transfer { node });
         members.expect("answered").expect("accepted");
-        // Longer than any other is left to lead.
+        // The wait is longer than a leader that is not preferred would keep its leadership.
         cluster.run_rounds(2_000);
         assert_eq!(cluster.leader(G1), Some(node));
         assert_eq!(view(&mut cluster, 2).groups[0].preferred_leader, node);
@@ -443,8 +441,7 @@ fn who_comes_to_lead_the_meta_group_learns_how_far_the_groups_are() {
         view(cluster, asked.0).groups.iter().all(|group| group.progress.is_some())
     };
     for _ in 0..3 {
-        let leader = cluster.leader(META).expect("settled");
-        cluster.crash(leader);
+        let leader = cluster.crash_leader(META);
         cluster.await_leader(1_000, META);
         cluster.start(leader);
         cluster.run_until(1_000, |cluster| cluster.is_settled() && cluster.leader(META).is_some());

@@ -1,4 +1,4 @@
-//! What a core holds is bounded: more is refused, or waits.
+//! Tests that a core's buffers are bounded: excess requests are rejected or delayed.
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 use sunstar::kv::Limits;
@@ -15,7 +15,7 @@ fn started(nodes: u64, seed: u64) -> Cluster {
     Cluster::new(nodes, 2, 8 * MIB, seed).led_within(2_000, 2)
 }
 
-/// Outcomes on a connection, by request.
+/// Decodes the request number and the outcome of each reply in `bytes`.
 fn outcomes(bytes: &[u8]) -> Vec<(u64, Outcome)> {
     let mut outcomes = Vec::new();
     for_each_frame(bytes, |frame| {
@@ -33,7 +33,7 @@ fn reads(key: &str, count: u64) -> Vec<u8> {
     bytes
 }
 
-/// A few bytes can ask for very many.
+/// A small request can ask for a very large reply.
 #[test]
 fn large_values_are_answered_over_several_turns() {
     let (mut cluster, mut client, key) = started(3, 1).with_client();
@@ -56,7 +56,7 @@ fn large_values_are_answered_over_several_turns() {
     assert_eq!(cluster.status(leader).under_way_bytes, 0);
 }
 
-/// Bytes on their way are counted over all groups of the core.
+/// The bytes in flight are counted across all groups of the core.
 #[test]
 fn what_is_under_way_is_bounded() {
     let mut cluster = started(1, 2);
@@ -65,7 +65,7 @@ fn what_is_under_way_is_bounded() {
     cluster.await_led(5_000, 2);
     let one = NodeId(1);
     assert_eq!(cluster.status(one).under_way_max, 16 * MIB as u64);
-    // No write becomes durable, so that nothing ends.
+    // No write becomes durable, so no request completes.
     cluster.held.insert(one);
     let keys = [G1, G2].map(|group| key_of(&cluster, group, "k"));
     let mut connections = Vec::new();
@@ -81,9 +81,7 @@ fn what_is_under_way_is_bounded() {
     assert!((24..=30).contains(&refused.len()), "{} of 40 MiB refused", refused.len());
     assert!(refused.iter().all(|outcome| *outcome == Outcome::Overloaded), "{refused:?}");
     cluster.held.clear();
-    cluster.run_until(10_000, |cluster| {
-        cluster.is_settled() && cluster.status(one).under_way_bytes == 0
-    });
+    cluster.settle_when(10_000, |cluster| cluster.status(one).under_way_bytes == 0);
 }
 
 #[test]

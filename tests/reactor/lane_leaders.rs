@@ -1,4 +1,4 @@
-//! Who leads a lane: an administrator's choice, and what broken links leave.
+//! Tests which node leads a lane after an administrator's transfer and after link failures.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};

@@ -1,5 +1,4 @@
-//! Leadership that moves because somebody wants it to: away from nodes that stop, back to the nodes
-//! that lead by preference.
+//! Tests deliberate leadership transfers: away from nodes that stop, and back to preferred leaders.
 
 use sunstar::base::{GroupId, NodeId, Term};
 use sunstar::reactor::{GroupOperation, Input};
@@ -11,9 +10,9 @@ use super::drains::Writer;
 
 const GROUPS: u32 = 3;
 const SEGMENT_BYTES: usize = 4 << 20;
-/// Rounds within which no election timeout passes.
+/// A number of rounds that is shorter than the election timeout.
 const SOON: usize = 50;
-/// Rounds after which leadership is where it belongs, unless something hinders it.
+/// The number of rounds within which an undisturbed group returns to its preferred leader.
 const STEADY: usize = 1_500;
 
 fn started(seed: u64) -> Cluster {
@@ -45,7 +44,7 @@ fn a_node_that_stops_hands_over_without_an_election_timeout() {
     assert_eq!(term(&cluster, G1), Term(before.0 + 1), "one election, and that won");
     assert!(load.client.sequence > done + 5, "writes went on: {done} {}", load.client.sequence);
     assert!(load.redirects <= 1, "sent in circles: {}", load.redirects);
-    // It goes, and is not missed.
+    // Stopping the former leader must not interrupt writes.
     cluster.crash(leaving);
     let done = load.client.sequence;
     (0..SOON).for_each(|_| load.round(&mut cluster));
@@ -59,7 +58,7 @@ fn reads_wait_for_the_successor() {
     client.put(&mut cluster, &key, b"v");
     let leaving = cluster.leader(G1).expect("started");
     cluster.hand_over(leaving);
-    // On every node, while the leadership moves.
+    // Every node must serve reads during the transfer.
     for _ in 0..8 {
         client.assert_reads(&mut cluster, &key, b"v");
     }
@@ -80,7 +79,7 @@ fn who_has_nobody_to_hand_over_to_may_go_at_once() {
 fn a_successor_that_does_not_answer_is_not_waited_for_for_ever() {
     let mut cluster = started(54);
     let leaving = cluster.leader(G1).expect("started");
-    // They seem to be up, but hear nothing.
+    // The followers appear to be up, but receive nothing from the leader.
     cluster.cuts.extend(cluster.ids().into_iter().map(|other| (leaving, other)));
     cluster.hand_over(leaving);
     assert!(!cluster.has_handed_over(leaving));
@@ -92,11 +91,9 @@ fn nodes_that_all_stop_do_not_pass_it_on_for_ever() {
     let mut cluster = started(57);
     let before = term(&cluster, G1);
     cluster.ids().into_iter().for_each(|id| cluster.hand_over(id));
-    cluster.run_until(2_000, |cluster| {
-        cluster.ids().into_iter().all(|id| cluster.has_handed_over(id)) && cluster.is_settled()
-    });
+    cluster.settle_when(2_000, |it| it.ids().into_iter().all(|id| it.has_handed_over(id)));
     cluster.run_rounds(STEADY);
-    // Each of three passes it on twice.
+    // Each of the three nodes transfers the leadership at most twice.
     assert!(term(&cluster, G1).0 <= before.0 + 6, "{before:?} {:?}", term(&cluster, G1));
 }
 
@@ -132,7 +129,7 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
     cluster.start(away);
     cluster.run_until(2_000, |cluster| cluster.is_settled());
     let leader = cluster.leader(G1).expect("waited for");
-    // From now on it hears everything and is not heard: it stands when asked to, and cannot win.
+    // The preferred node can receive but not send, so it campaigns when asked and cannot win.
     cluster.cuts.extend(cluster.others(away).into_iter().map(|other| (away, other)));
     let mut asked = 0;
     let mut waiting = false;
@@ -146,12 +143,10 @@ fn a_preferred_node_that_cannot_lead_is_asked_ever_more_rarely() {
     assert_eq!(cluster.leader(G1), Some(leader));
 }
 
-/// A leader loses the end of its log and leads again: what it proposes then has indices that it gave before, and
-/// is done all the same.
+/// A leader loses its log tail and is elected again. Its new proposals reuse earlier indexes, and must be answered.
 #[test]
 fn who_leads_again_tells_what_became_of_the_new_entries() {
-    let mut cluster = Cluster::new(3, 1, 4 << 20, 5).led_within(5_000, 1);
-    let (mut client, key) = Client::with_key(&mut cluster, G1);
+    let (mut cluster, mut client, key) = super::expiry::started(5);
     client.write(&mut cluster, OperationKind::Append, &key, b"x");
     let mut strangers: Vec<_> = (10..30).map(|it| Client::open(&mut cluster, it, G1)).collect();
     let leader = cluster.leader(G1).expect("undisturbed");
@@ -168,8 +163,7 @@ fn who_leads_again_tells_what_became_of_the_new_entries() {
     cluster.cuts.clear();
     cluster.run_until(5_000, |cluster| cluster.is_settled() && leads(cluster, false));
     let other = cluster.leader(G1).expect("just seen");
-    let transfer = GroupOperation::Transfer { node: leader };
-    _ = cluster.administer(other, G1, transfer);
+    _ = cluster.administer(other, G1, GroupOperation::Transfer { node: leader });
     cluster.run_until(5_000, |cluster| cluster.is_settled() && leads(cluster, true));
     let connection = client.send_write(&mut cluster, leader, OperationKind::Append, &key, b"y");
     let reply = Client::answer(&mut cluster, connection, 50).expect("nothing more is needed");

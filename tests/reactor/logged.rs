@@ -1,4 +1,4 @@
-//! What reactors tell the operator.
+//! Captures the log messages that reactors emit.
 
 use std::fmt::Debug;
 use std::sync::mpsc::{Sender, channel};
@@ -14,7 +14,7 @@ pub(crate) fn logged(level: Level, work: impl FnOnce()) -> Vec<String> {
     lines.try_iter().collect()
 }
 
-/// Passes on what is logged at one level.
+/// A subscriber that forwards the events of one level to a channel.
 struct Listener(Level, Sender<String>);
 
 impl Subscriber for Listener {

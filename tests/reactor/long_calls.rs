@@ -1,4 +1,4 @@
-//! Large and long calls through a gateway: never twice, never half, and never in the way of another group.
+//! Tests that large and long-running commands run once, atomically, and without blocking other groups.
 
 use sunstar::base::{ClusterVersion, GroupId, Term};
 use sunstar::kv::Limits;
@@ -6,7 +6,7 @@ use sunstar::kv::Limits;
 use super::front_door::Door;
 use super::redis_databases::{play, with_keys};
 
-/// A script that loops takes two hundred slices.
+/// Execution limits under which an endless script runs for 200 time slices.
 const LIMITS: Limits = Limits { work_max: 4_000_000, time_slice_work: 20_000, ..Limits::STANDARD };
 
 fn door() -> Door {
@@ -35,8 +35,7 @@ fn another_group_answers_while_a_call_runs() {
         door.ask(same, &get);
         door.ask_and_pass(other, &increment, 20);
         assert_eq!([heavy, same, other].map(|client| door.heard(client)), ["", "", ":2"]);
-        door.settle();
-        assert!(door.heard(heavy).starts_with("-ERR Script exceeded the limit"));
+        assert!(door.hear_all(heavy).starts_with("-ERR Script exceeded the limit"));
         assert_eq!(door.heard(same), "$5 whole");
         door.pass(100);
         assert_eq!(terms(&door), before);
@@ -46,9 +45,8 @@ fn another_group_answers_while_a_call_runs() {
 
 #[test]
 fn a_call_that_outlasts_the_patience_of_its_node_is_answered() {
-    let mut door = door();
+    let (mut door, [heavy, writer, reader]) = door().with_clients();
     door.cluster.set_limits(Limits { time_slice_work: 2_000, ..LIMITS });
-    let (heavy, writer, reader) = (door.connect(1), door.connect(2), door.connect(3));
     let script = r#"EVAL "for i = 1, 3e6 do end return redis.call('incr', KEYS[1])" 1 $a"#;
     for _ in 0..9 {
         door.ask(heavy, &with_keys(&door, script));
@@ -107,9 +105,8 @@ fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
 
 #[test]
 fn a_transaction_whose_reply_fits_no_frame_runs_once() {
-    for (version, start) in
-        [(ClusterVersion::THIRD, "-UNCERTAIN"), (ClusterVersion::FOURTH, "*3 :1")]
-    {
+    let cases = [(ClusterVersion::THIRD, "-UNCERTAIN"), (ClusterVersion::FOURTH, "*3 :1")];
+    for (version, start) in cases {
         let (mut door, client) = Door::of_version(1, true, version).with_client();
         for (key, size) in [("a", 1_000_000), ("b", 950_000), ("c", 1_000_000), ("d", 1_000_000)] {
             door.say(client, &format!("SETRANGE {{u}}{key} {} x", size - 1));

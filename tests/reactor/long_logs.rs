@@ -48,8 +48,7 @@ fn a_restart_holds_little_of_its_log_and_reads_it_once_for_all_groups() {
     let [one, many] = [1, 12].map(|groups| {
         let (mut cluster, id) = (cluster(1, groups), NodeId(1));
         let keys = fill(&mut cluster, groups);
-        cluster.entries_memory_max = 2 * IN_MEMORY;
-        cluster.restart_all();
+        cluster.restart_with_entry_cache(2 * IN_MEMORY);
         let mut left = vec![cluster.reactor(id).replay_progress().rest];
         cluster.run_until(5_000, |cluster| {
             let held = cluster.brief_status(id).entries_in_memory_bytes;

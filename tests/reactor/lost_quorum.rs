@@ -1,4 +1,4 @@
-//! `recover-quorum` from survivors that lag: each slot gets one owner, and the operator learns what may be lost.
+//! Tests `recover-quorum` with lagging survivors: each slot gets one owner, and possible data loss is reported.
 //!
 //! Group 0 is on n1 to n3, `A` on n4 to n6 and `B` on n7 to n9, so that each can lose its majority alone. A survivor that
 //! lags is a node with a copy of its disk from earlier.
@@ -19,7 +19,7 @@ use super::disk::Disk;
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
 
-/// Of a slot that is A's at first.
+/// A key whose slot initially belongs to group `A`.
 const KEY: &str = "b";
 
 const SEGMENT_BYTES: usize = 2 << 20;
@@ -50,7 +50,7 @@ fn servers(cluster: &Cluster) -> Vec<GroupId> {
     groups.filter(|(node, it)| serves(*node, it.group)).map(|(_, it)| it.group).collect()
 }
 
-/// Whether all groups are where the newest map has them, and serve each slot once.
+/// Returns whether all groups have adopted the newest shard map and each slot is served exactly once.
 fn is_at_rest(cluster: &Cluster) -> bool {
     let Some(master) = cluster.leader(META) else { return false };
     let epoch = cluster.reactor(master).map_epoch();
@@ -76,10 +76,10 @@ fn place(cluster: &mut Cluster, group: GroupId, voters: [NodeId; 3]) {
     }
 }
 
-/// A cluster's life before the loss.
+/// A cluster's history before it loses a quorum.
 struct Past {
     cluster: Cluster,
-    /// Of each group: its survivor's disk whenever its log had grown.
+    /// Copies of the disk of each group's surviving node, taken whenever its log grew.
     images: BTreeMap<GroupId, Vec<Disk>>,
 }
 
@@ -95,7 +95,7 @@ impl Past {
         past
     }
 
-    /// Waits until all have everything, and keeps the disks of then.
+    /// Waits until all replicas have caught up, and saves copies of the survivors' disks.
     fn rest(&mut self) {
         self.cluster.run_rounds(30);
         for group in [META, A, B] {
@@ -126,7 +126,7 @@ impl Past {
         self.rest();
     }
 
-    /// All nodes are stopped. The groups in `lags` have lost two members, and their survivors have these images.
+    /// Returns a stopped copy of the cluster in which the survivor of each group in `lags` has the given disk copy.
     fn after_loss(&self, lags: &[(GroupId, usize)], seed: u64) -> Cluster {
         let mut cluster = Cluster::new(9, 2, SEGMENT_BYTES, 1);
         cluster.before_the_first_start();
@@ -140,7 +140,7 @@ impl Past {
         cluster
     }
 
-    /// The same, recovered and started.
+    /// Returns the cluster of `after_loss`, started after forced recovery of the groups in `lags`.
     fn recovered(&self, lags: &[(GroupId, usize)], seed: u64) -> Cluster {
         let mut cluster = self.after_loss(lags, seed);
         for group in [META, A, B] {
@@ -159,7 +159,7 @@ fn recover(cluster: &mut Cluster, group: GroupId) {
     cluster.start(survivor(group));
 }
 
-/// What a group answers for the key, if it does.
+/// Reads `KEY` at a group's leader. Returns `None` if the group does not serve the key.
 fn read(cluster: &mut Cluster, group: GroupId) -> Option<(Status, Vec<u8>)> {
     let leader = cluster.leader(group)?;
     let mut client = Client::reader(cluster.now.0, group);
@@ -168,7 +168,7 @@ fn read(cluster: &mut Cluster, group: GroupId) -> Option<(Status, Vec<u8>)> {
     (answer.status != Status::WrongSlot).then_some((answer.status, value))
 }
 
-/// Reads everywhere until all is at rest, and demands that every answer is the last one. Returns that value.
+/// Reads `KEY` from both groups until recovery ends, asserts that the value never changes, and returns it.
 fn reconciled(cluster: &mut Cluster, case: &str) -> Option<Vec<u8>> {
     let mut answers = Vec::new();
     let begun = cluster.now;
@@ -189,7 +189,7 @@ fn reconciled(cluster: &mut Cluster, case: &str) -> Option<Vec<u8>> {
     (last.0 == Status::Ok).then_some(last.1)
 }
 
-/// What `sunstar ctl epochs` says of recoveries.
+/// Returns the entries about recoveries that `sunstar ctl epochs` would print.
 fn history(cluster: &mut Cluster) -> Vec<String> {
     let view = cluster.govern(NodeId(1), &PlacementOperation::History { last: 10 });
     let epochs = view.and_then(Result::ok).into_iter().flat_map(|view| view.history);
@@ -206,7 +206,7 @@ fn is_reported(cluster: &mut Cluster) -> bool {
     history(cluster).iter().any(|what| what.split([' ', ',', ';']).any(covers))
 }
 
-/// The slot goes to the other group with what it has.
+/// Asserts that the slot can still move to the other group with its data.
 fn assert_moves_on(cluster: &mut Cluster) {
     let from = servers(cluster)[0];
     let to = if from == A { B } else { A };
@@ -234,7 +234,7 @@ fn a_giver_that_lags_at_any_step_serves_nothing_stale() {
 #[test]
 fn a_taker_that_lags_at_any_step_serves_the_slot_and_says_what_is_lost() {
     let mut past = Past::new();
-    // Several pieces, and more than one round.
+    // The slot needs several chunks and more than one copy round.
     for number in 0..3 {
         write(&mut past.cluster, A, &format!("{{{KEY}}}{number}"), &vec![7; 200 << 10]);
     }
@@ -267,7 +267,7 @@ fn any_survivors_of_a_slot_that_went_to_and_fro_leave_it_one_owner() {
         let case = format!("seed {seed}, {lags:?}");
         let mut cluster = past.recovered(&lags, seed);
         cluster.faults = Faults { lost_percent: 0, doubled_percent: 10, delay_max: 4 };
-        // Whatever step the census has come to.
+        // A survivor restarts at a random step of the recovery.
         (0..random.u32(..300)).for_each(|_| cluster.round());
         let restarted = survivor(GroupId(random.u32(..3)));
         cluster.restart(restarted);
@@ -339,9 +339,8 @@ fn a_group_with_lanes_keeps_what_every_lane_has() {
     cluster.governed(NodeId(1), &moving_to(B));
     cluster.run_until(ROUNDS, |cluster| {
         let mut replicas = cluster.groups().into_iter().filter(|(_, it)| it.group == B);
-        servers(cluster) == [B]
-            && is_at_rest(cluster)
-            && replicas.all(|(_, it)| it.lanes.len() == 3)
+        let has_all_lanes = replicas.all(|(_, it)| it.lanes.len() == 3);
+        servers(cluster) == [B] && is_at_rest(cluster) && has_all_lanes
     });
     let mut client = Client::open(&mut cluster, 1, B);
     for lane in 0..3 {

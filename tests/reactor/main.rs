@@ -1,6 +1,6 @@
-//! Reactors in one thread, with no runtime at all: elections, writes, reads, lost nodes, crashes.
+//! Tests reactors in one thread without a runtime: elections, writes, reads, lost nodes and crashes.
 //!
-//! Time, disks and network are values of the test: see [`cluster`].
+//! The tests control the time, the disks and the network: see [`cluster`].
 
 mod agreement;
 mod atomic;

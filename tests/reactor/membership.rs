@@ -1,4 +1,4 @@
-//! Replicas that come and go while clients write.
+//! Tests adding and removing replicas while clients write.
 
 use sunstar::base::{GroupId, NodeId};
 use sunstar::reactor::{GroupError, GroupOperation};
@@ -8,7 +8,7 @@ use sunstar_testbed::extent;
 use super::client::{Client, key_of};
 use super::cluster::{Cluster, Faults, G1};
 
-/// Small: logs are given up and snapshots sent.
+/// A small segment size, so that logs are truncated and snapshots are sent.
 const SEGMENT_BYTES: usize = 128 << 10;
 
 fn six_nodes(seed: u64) -> Cluster {
@@ -19,13 +19,12 @@ fn set(voters: &[u64]) -> GroupOperation {
     GroupOperation::Set { voters: voters.iter().copied().map(NodeId).collect() }
 }
 
-/// Who has a replica.
+/// Returns the IDs of the nodes that have a replica.
 fn hosts(cluster: &Cluster) -> Vec<u64> {
     cluster.groups().into_iter().map(|(node, _)| node.0).collect()
 }
 
-/// Asks until it is accepted: a leader may just be changing, or an earlier change wait for a snapshot
-/// that was lost on its way.
+/// Retries an operation until it is accepted: the leader may be changing, or an earlier change may await a snapshot.
 fn administer(cluster: &mut Cluster, node: u64, operation: &GroupOperation) {
     let mut last = None;
     for _ in 0..1_000 {
@@ -33,12 +32,10 @@ fn administer(cluster: &mut Cluster, node: u64, operation: &GroupOperation) {
         match &last {
             Some(Ok(_)) => return,
             Some(Err(refusal)) if refusal.reason == GroupError::NoChange => return,
-            _ => {}
+            _ => cluster.run_rounds(20),
         }
-        cluster.run_rounds(20);
     }
-    let groups = cluster.groups();
-    panic!("{operation:?} is never accepted: {last:?}; {groups:?}");
+    panic!("{operation:?} is never accepted: {last:?}; {:?}", cluster.groups());
 }
 
 #[test]
@@ -50,8 +47,7 @@ fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
     // Any node can be asked, of the group or not.
     administer(&mut cluster, 6, &set(&[4, 5, 6]));
     client.append_times(&mut cluster, &key, 300, &[b'y'; 10]);
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [4, 5, 6] && cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_agree_once(5_000, |cluster| hosts(cluster) == [4, 5, 6] && cluster.is_settled());
     let expected = [vec![b'x'; 300_000], vec![b'y'; 3_000]].concat();
     assert_eq!(client.get(&mut cluster, &key).as_deref(), Some(&expected[..]));
 
@@ -65,9 +61,9 @@ fn a_group_moves_to_three_other_nodes_and_the_old_ones_hold_nothing() {
     assert_eq!(hosts(&cluster), [4, 5, 6]);
     client.append_times(&mut cluster, &key, 3, b"z");
 
-    // What left can come back.
+    // Removed nodes can rejoin the group.
     administer(&mut cluster, 2, &set(&[1, 2, 3]));
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
+    cluster.settle_when(5_000, |cluster| hosts(cluster) == [1, 2, 3]);
     client.append_times(&mut cluster, &key, 3, b"z");
     let expected = [&expected[..], b"zzzzzz"].concat();
     assert_eq!(client.get(&mut cluster, &key).as_deref(), Some(&expected[..]));
@@ -79,12 +75,12 @@ fn a_node_that_was_down_when_it_was_put_out_learns_of_it() {
     let gone = NodeId(3);
     cluster.crash(gone);
     administer(&mut cluster, 1, &set(&[1, 2, 4]));
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [1, 2, 4] && cluster.is_settled());
+    cluster.settle_when(5_000, |cluster| hosts(cluster) == [1, 2, 4]);
     cluster.start(gone);
     cluster.round();
     assert_eq!(hosts(&cluster), [1, 2, 3, 4], "as its disk says");
     cluster.run_until(5_000, |cluster| hosts(cluster) == [1, 2, 4]);
-    // What says so was written in the turn just taken, and is durable in the next.
+    // The removal record was written in the last turn, and becomes durable in the next.
     cluster.round();
     cluster.restart(gone);
     assert_eq!(hosts(&cluster), [1, 2, 4], "it is on the disk");
@@ -94,9 +90,9 @@ fn a_node_that_was_down_when_it_was_put_out_learns_of_it() {
 fn every_node_knows_where_the_group_went() {
     let mut cluster = six_nodes(13);
     administer(&mut cluster, 5, &set(&[3, 4, 5]));
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [3, 4, 5] && cluster.is_settled());
+    cluster.settle_when(5_000, |cluster| hosts(cluster) == [3, 4, 5]);
     for node in [1, 2, 6].map(NodeId) {
-        // One that starts anew is told by the leader.
+        // A restarted node learns the group's location from the leader.
         cluster.restart(node);
         cluster.run_rounds(10);
         let reply = Client::reader(node.0 + 10, G1).read(&mut cluster, node, "k");
@@ -104,8 +100,7 @@ fn every_node_knows_where_the_group_went() {
     }
 }
 
-/// The leader alone can reach the node that it is asked to add: what makes that one a member is never
-/// committed, and the next leader knows nothing of it.
+/// A leader that is cut off from its followers adds a node. The entry never commits, and the next leader lacks it.
 #[test]
 fn a_node_added_by_an_entry_that_is_lost_learns_of_it() {
     let (mut cluster, added) = (six_nodes(15), NodeId(4));
@@ -119,26 +114,25 @@ fn a_node_added_by_an_entry_that_is_lost_learns_of_it() {
     cluster.cuts.clear();
     cluster.run_until(10_000, |cluster| cluster.leader(G1).is_some_and(|leader| leader != old));
     cluster.start(old);
-    cluster.run_until(10_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
+    cluster.settle_when(10_000, |cluster| hosts(cluster) == [1, 2, 3]);
 }
 
-/// A group's only voter hands it over, forgets it and is taken in again. The first that it is sent of
-/// its log is older than the change that put it out, and says that it alone decides.
+/// A group's only voter is removed and later added again. The first entries that it receives still name it the only voter.
 #[test]
 fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
     let (mut cluster, left) = (Cluster::new(3, 1, 16 << 20, 16), NodeId(1));
     cluster.await_led(1_000, 1);
     administer(&mut cluster, 1, &set(&[1]));
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [1] && cluster.is_settled());
+    cluster.settle_when(5_000, |cluster| hosts(cluster) == [1]);
     let mut client = Client::open(&mut cluster, 1, G1);
-    // More than goes into one message; and no state that is smaller than its log.
+    // The log exceeds one message, and the state is no smaller than the log.
     let keys: Vec<_> = (0..40).map(|i| key_of(&cluster, G1, &format!("k{i}"))).collect();
     let value = vec![b'x'; 64 << 10];
     for key in &keys {
         client.append_times(&mut cluster, key, 1, &value);
     }
     administer(&mut cluster, 1, &set(&[2, 3]));
-    cluster.run_until(5_000, |cluster| hosts(cluster) == [2, 3] && cluster.is_settled());
+    cluster.settle_when(5_000, |cluster| hosts(cluster) == [2, 3]);
     administer(&mut cluster, 2, &GroupOperation::Add { node: left, learner: true });
     let has_some = |cluster: &mut Cluster| cluster.brief(left).iter().any(|g1| g1.last_index.0 > 0);
     cluster.run_until(5_000, has_some);
@@ -150,7 +144,7 @@ fn a_voter_that_left_does_not_lead_by_a_configuration_of_before() {
     }
     client.append_times(&mut cluster, &keys[0], 3, b"y");
     cluster.cuts.clear();
-    cluster.run_until(10_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
+    cluster.settle_when(10_000, |cluster| hosts(cluster) == [1, 2, 3]);
     cluster.assert_replicas_agree();
 }
 
@@ -189,7 +183,7 @@ fn members_change_under_faults_and_nothing_is_lost() {
             let mut nodes: Vec<u64> = (1..=6).collect();
             random.shuffle(&mut nodes);
             let operation = set(&nodes[..random.usize(1..=4)]);
-            // A refusal is an answer, and so is none.
+            // A rejection and a timeout are both acceptable here.
             _ = cluster.administer(NodeId(nodes[5]), G1, operation);
             for _ in 0..random.usize(0..40) {
                 let value = vec![random.alphanumeric() as u8; random.usize(1..2_000)];
@@ -203,7 +197,7 @@ fn members_change_under_faults_and_nothing_is_lost() {
         cluster.faults = Faults::default();
         assert_eq!(client.get(&mut cluster, &key).unwrap_or_default(), expected, "{seed}");
         administer(&mut cluster, 1, &set(&[1, 2, 3]));
-        cluster.run_until(20_000, |cluster| hosts(cluster) == [1, 2, 3] && cluster.is_settled());
+        cluster.settle_when(20_000, |cluster| hosts(cluster) == [1, 2, 3]);
         cluster.assert_replicas_agree();
         assert_eq!(client.get(&mut cluster, &key).unwrap_or_default(), expected, "{seed}");
     }

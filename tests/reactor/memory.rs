@@ -1,4 +1,4 @@
-//! No entry takes a node beyond its memory, whoever leads its groups; and what one group frees, another can use.
+//! Tests that no entry exceeds a node's memory limit under any leader, and that groups share freed memory.
 
 mod images;
 mod relief;
@@ -12,19 +12,17 @@ use sunstar::wire::client::{
 use tracing::Level;
 
 use super::client::{Client, reply_of};
-use super::cluster::{Cluster, G1, G2};
+use super::cluster::{Cluster, G1, G2, N1, N3};
 use super::logged::logged;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
-const ONE: NodeId = NodeId(1);
-const THREE: NodeId = NodeId(3);
 const ROUNDS: usize = 10_000;
 
-/// What sessions may take beyond an allowance in these tests.
+/// The bytes by which sessions may exceed the memory limit in these tests.
 const SESSIONS_BYTES: u64 = 16 * KIB;
 
-/// A cluster whose nodes have so much memory.
+/// Starts a cluster whose nodes each have `memory` bytes.
 fn started(nodes: u64, groups: u32, memory: u64) -> Cluster {
     let mut cluster = Cluster::new(nodes, groups, 8 << 20, 1);
     cluster.memory_max = memory;
@@ -56,13 +54,13 @@ fn state(cluster: &Cluster, node: NodeId) -> u64 {
     cluster.brief_status(node).state_bytes
 }
 
-/// A client that makes values by commands of a few bytes, and sends again what is put off.
+/// A client that creates large values with short commands, and retries deferred commands.
 struct Writer {
     client: Client,
-    /// Whom it writes through, if not the group's leader.
+    /// The node to write through, or `None` for the group's leader.
     node: Option<NodeId>,
     keys: Vec<String>,
-    /// How many of them it has made.
+    /// The number of keys created so far.
     made: usize,
     put_off: u32,
 }
@@ -80,7 +78,7 @@ impl Writer {
         Self { client, node: None, keys: own.take(400).collect(), made: 0, put_off: 0 }
     }
 
-    /// Sends a command that makes the next key, of so many bytes.
+    /// Sends a command that creates the next key with a value of `bytes` bytes.
     fn send(&mut self, cluster: &mut Cluster, bytes: u64) -> ConnectionId {
         let (key, offset) = (self.keys[self.made].as_bytes(), (bytes - 1).to_string());
         let call = call_of([b"SETRANGE", key, offset.as_bytes(), b"x"]);
@@ -97,7 +95,7 @@ impl Writer {
         })
     }
 
-    /// Whether the key was made; nothing if the command is to be sent again.
+    /// Handles a reply. Returns whether the key was created, or `None` if the command must be retried.
     fn hear(&mut self, reply: &[u8]) -> Option<bool> {
         let reply = reply_of(reply);
         match (reply.outcome, reply.answers.first().map(|(answer, _)| answer.status)) {
@@ -137,10 +135,8 @@ impl Writer {
 
     fn delete_all(&mut self, cluster: &mut Cluster) {
         for key in &self.keys[..std::mem::take(&mut self.made)] {
-            assert_eq!(
-                self.client.write(cluster, OperationKind::Delete, key, b"").status,
-                Status::Ok
-            );
+            let answer = self.client.write(cluster, OperationKind::Delete, key, b"");
+            assert_eq!(answer.status, Status::Ok);
         }
     }
 }
@@ -164,7 +160,7 @@ fn race(cluster: &mut Cluster, writers: &mut [Writer], memory: u64) {
         }
         if awaited.iter().all(Option::is_none) {
             cluster.assert_converges(ROUNDS);
-            let used = state(cluster, ONE);
+            let used = state(cluster, N1);
             return assert!(used > memory - 3 * BYTES / 2, "all are refused at {used} of {memory}");
         }
     }
@@ -184,7 +180,7 @@ fn a_command_that_adds_a_few_bytes_to_full_memory_is_answered() {
     for bytes in [100 * KIB, 10 * KIB, KIB] {
         while writer.make(&mut cluster, bytes) {}
     }
-    restart_with(&mut cluster, ONE, MIB - 8 * KIB);
+    restart_with(&mut cluster, N1, MIB - 8 * KIB);
     cluster.run_until(ROUNDS, is_ready);
     let mut writer = Writer::numbered(&mut cluster, G1, 2);
     for _ in 0..5 {
@@ -203,7 +199,7 @@ fn groups_with_different_leaders_fill_a_node_and_no_more() {
 #[test]
 fn the_leaders_of_lanes_fill_a_node_and_no_more() {
     let mut cluster = started(3, 1, 4 * MIB);
-    cluster.governed(ONE, &PlacementOperation::Join { groups: 1, lanes: 3 });
+    cluster.governed(N1, &PlacementOperation::Join { groups: 1, lanes: 3 });
     cluster.run_until(ROUNDS, |cluster| {
         let groups = cluster.groups();
         let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots == 8_192);
@@ -216,19 +212,19 @@ fn the_leaders_of_lanes_fill_a_node_and_no_more() {
     race(&mut cluster, &mut writers, 4 * MIB);
 }
 
-/// Each node hears its own group first, so each group gets on one node what the other waits for.
+/// Each node sees its own group's request first, so each group reserves on one node the memory that the other awaits.
 #[test]
 fn groups_with_lanes_do_not_take_turns_at_the_last_room_for_ever() {
     const G3: GroupId = GroupId(3);
     let mut cluster = started(3, 1, 4 * MIB);
-    cluster.governed(ONE, &PlacementOperation::Join { groups: 2, lanes: 3 });
+    cluster.governed(N1, &PlacementOperation::Join { groups: 2, lanes: 3 });
     cluster.run_until(ROUNDS, |cluster| {
         let groups = cluster.groups();
         let whole = groups.iter().filter(|(_, it)| it.lanes.len() == 3 && it.slots >= 5_461);
         whole.count() == 6 && is_led_by_all(cluster, G2) && is_led_by_all(cluster, G3)
     });
     let mut filler = Writer::new(&mut cluster, G1);
-    let mut writers = [(G2, ONE), (G3, THREE)]
+    let mut writers = [(G2, N1), (G3, N3)]
         .map(|(group, node)| Writer { node: Some(node), ..Writer::new(&mut cluster, group) });
     filler.fill(&mut cluster, 400);
     for key in &filler.keys[..5] {
@@ -243,31 +239,31 @@ fn what_one_group_frees_another_gets() {
     let mut cluster = started(3, 2, 4 * MIB);
     let [mut one, mut other] = [G1, G2].map(|group| Writer::new(&mut cluster, group));
     let count = one.fill(&mut cluster, 400);
-    assert!(state(&cluster, ONE) > 3_800 * KIB);
+    assert!(state(&cluster, N1) > 3_800 * KIB);
     assert!(!other.make(&mut cluster, 300 * KIB));
     one.delete_all(&mut cluster);
     cluster.run_rounds(60);
-    assert!(!cluster.brief_status(ONE).memory_full);
+    assert!(!cluster.brief_status(N1).memory_full);
     assert!(other.fill(&mut cluster, 400) >= count - 1);
 }
 
 #[test]
 fn the_smallest_member_counts_while_it_is_up() {
     let mut cluster = started(3, 1, 16 * MIB);
-    restart_with(&mut cluster, THREE, 2 * MIB);
+    restart_with(&mut cluster, N3, 2 * MIB);
     cluster.run_until(ROUNDS, is_ready);
     let mut writer = Writer::new(&mut cluster, G1);
-    assert_ne!(cluster.leader(G1), Some(THREE));
+    assert_ne!(cluster.leader(G1), Some(N3));
     writer.fill(&mut cluster, 400);
-    assert!((1_800 * KIB..2 * MIB + SESSIONS_BYTES).contains(&state(&cluster, ONE)));
-    cluster.crash(THREE);
+    assert!((1_800 * KIB..2 * MIB + SESSIONS_BYTES).contains(&state(&cluster, N1)));
+    cluster.crash(N3);
     assert_eq!(writer.fill(&mut cluster, 10), 10);
 }
 
 #[test]
 fn a_silent_member_does_not_stop_writes() {
     let (mut cluster, mut writer) = with_writer(3, 1, 8 * MIB);
-    cluster.cuts.extend([(THREE, ONE), (THREE, NodeId(2))]);
+    cluster.cuts.extend([(N3, N1), (N3, NodeId(2))]);
     assert_eq!(writer.fill(&mut cluster, 50), 50);
 }
 
@@ -281,35 +277,34 @@ fn ordinary_writes_are_not_put_off() {
 #[test]
 fn a_member_without_room_stalls_and_goes_on_with_a_smaller_state() {
     let (mut cluster, mut writer) = with_writer(3, 1, 64 * MIB);
-    cluster.crash(THREE);
+    cluster.crash(N3);
     assert_eq!(writer.fill(&mut cluster, 200), 200);
-    restart_with(&mut cluster, THREE, 2 * MIB);
-    let is_stalled = |cluster: &mut Cluster| cluster.brief(THREE)[0].stalled;
+    restart_with(&mut cluster, N3, 2 * MIB);
+    let is_stalled = |cluster: &mut Cluster| cluster.brief(N3)[0].stalled;
     cluster.run_until(ROUNDS, is_stalled);
-    assert!(state(&cluster, THREE) < 11 * MIB);
-    let read = Client::reader(9, G1).read(&mut cluster, THREE, "key");
+    assert!(state(&cluster, N3) < 11 * MIB);
+    let read = Client::reader(9, G1).read(&mut cluster, N3, "key");
     assert_eq!(read.outcome, Outcome::NotLeader, "it sends clients on");
     writer.delete_all(&mut cluster);
-    cluster.run_until(ROUNDS, |cluster| !is_stalled(cluster) && cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_agree_once(ROUNDS, |cluster| !is_stalled(cluster) && cluster.is_settled());
 }
 
 #[test]
 fn a_core_that_waits_for_its_first_portion_reports_no_lack_of_memory() {
     let mut cluster = started(3, 2, 64 * MIB);
     let writers = [G1, G2].map(|group| Writer::new(&mut cluster, group));
-    cluster.crash(THREE);
+    cluster.crash(N3);
     cluster.run_until(ROUNDS, |it| [G1, G2].iter().all(|&group| it.leader(group).is_some()));
     for mut writer in writers {
         assert_eq!(writer.fill(&mut cluster, 20), 20);
     }
-    cluster.loading.insert(THREE);
-    cluster.start(THREE);
+    cluster.loading.insert(N3);
+    cluster.start(N3);
     let errors = logged(Level::ERROR, || cluster.run_rounds(1_000));
     assert_eq!(errors, [""; 0]);
-    let replica = cluster.brief(THREE).remove(0);
+    let replica = cluster.brief(N3).remove(0);
     assert!(replica.stalled, "it takes no entries that it cannot apply");
-    let read = Client::reader(9, replica.group).read(&mut cluster, THREE, "key");
+    let read = Client::reader(9, replica.group).read(&mut cluster, N3, "key");
     assert_eq!(read.outcome, Outcome::NotLeader, "it sends clients on");
 }
 
@@ -320,15 +315,15 @@ fn a_node_replays_what_it_has_promised_and_no_more() {
     one.fill(&mut cluster, 400);
     one.delete_all(&mut cluster);
     other.fill(&mut cluster, 400);
-    let full = state(&cluster, ONE);
+    let full = state(&cluster, N1);
     assert!(full > 23 * MIB);
-    restart_with(&mut cluster, ONE, 2 * MIB);
-    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[1].stalled);
-    assert!(state(&cluster, ONE) < 11 * MIB);
+    restart_with(&mut cluster, N1, 2 * MIB);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(N1)[1].stalled);
+    assert!(state(&cluster, N1) < 11 * MIB);
     for memory in [24 * MIB, 20 * MIB] {
-        restart_with(&mut cluster, ONE, memory);
+        restart_with(&mut cluster, N1, memory);
         cluster.run_until(ROUNDS, |cluster| {
-            assert!(state(cluster, ONE) <= full + MIB, "the groups had the memory in turn");
+            assert!(state(cluster, N1) <= full + MIB, "the groups had the memory in turn");
             is_ready(cluster)
         });
     }
@@ -343,16 +338,16 @@ fn slots_arrive_only_as_far_as_every_member_has_room() {
     let (mut cluster, mut writer) = with_writer(3, 2, 16 * MIB);
     assert!(writer.make(&mut cluster, 1_000 * KIB));
     let slot = Slot::of_key(writer.keys[0].as_bytes());
-    // It cannot hold the slot in both groups at once.
-    restart_with(&mut cluster, THREE, 1_500 * KIB);
+    // Node 3 lacks the memory to hold the slot in both groups at once.
+    restart_with(&mut cluster, N3, 1_500 * KIB);
     cluster.run_until(ROUNDS, is_ready);
-    assert_ne!(cluster.leader(G2), Some(THREE));
+    assert_ne!(cluster.leader(G2), Some(N3));
     cluster.move_slot(slot, G2);
     cluster.run_rounds(1_000);
-    assert_eq!(cluster.brief(ONE)[1].keys, 0);
-    // Later rounds replace what has arrived, so it needs no room for a third copy.
-    restart_with(&mut cluster, THREE, 2_600 * KIB);
-    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[0].keys == 0);
+    assert_eq!(cluster.brief(N1)[1].keys, 0);
+    // Later copy rounds replace the data that has arrived, so node 3 needs no memory for a third copy.
+    restart_with(&mut cluster, N3, 2_600 * KIB);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(N1)[0].keys == 0);
 }
 
 #[test]
@@ -366,7 +361,7 @@ fn a_slot_moves_while_it_grows_with_every_turn() {
     cluster.run_until(900, |cluster| {
         writer.send(cluster, KIB);
         writer.made += 1;
-        cluster.brief(ONE)[0].keys == 0
+        cluster.brief(N1)[0].keys == 0
     });
 }
 
@@ -376,7 +371,7 @@ fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
     let key = writer.keys[0].clone();
     let slot = Slot::of_key(key.as_bytes());
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
-        // Values of about a piece each: the slot is written faster than it is copied.
+        // Each value fills about one chunk, so the slot is written faster than it is copied.
         for part in 0..4 {
             let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 250 << 10]);
             let mut put = || writer.client.put(cluster, &key, &value).status;
@@ -384,10 +379,10 @@ fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
         }
     };
     overwrite(&mut cluster, 0);
-    let memory = state(&cluster, ONE) * 14 / 5;
-    restart_with(&mut cluster, THREE, memory);
+    let memory = state(&cluster, N1) * 14 / 5;
+    restart_with(&mut cluster, N3, memory);
     cluster.run_until(ROUNDS, is_ready);
     cluster.move_slot(slot, G2);
     (1..100).for_each(|letter| overwrite(&mut cluster, letter));
-    cluster.run_until(ROUNDS, |cluster| cluster.brief(ONE)[0].keys == 0);
+    cluster.run_until(ROUNDS, |cluster| cluster.brief(N1)[0].keys == 0);
 }

@@ -1,4 +1,4 @@
-//! A group with several leaders: each takes writes, and all of them make one order.
+//! Tests a group with several lanes: each lane's leader accepts writes, and the lanes merge into one order.
 
 use sunstar::base::{CoreId, GroupId, Index, Micros, NodeId, Slot, Term};
 use sunstar::raft::Configuration;
@@ -16,10 +16,10 @@ use super::governance::add_node;
 const G2: GroupId = GroupId(2);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// Rounds within which it is all there.
+/// The number of rounds within which a group must converge.
 const ROUNDS: usize = 5_000;
 
-/// That of these nodes.
+/// The election timeout of the simulated nodes.
 const ELECTION_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// Three nodes, each of which leads one lane of a group.
@@ -43,7 +43,7 @@ fn is_whole(cluster: &mut Cluster) -> bool {
         && cluster.is_settled()
 }
 
-/// A key that the group has by now.
+/// Returns a key that the group with lanes currently owns.
 fn key(cluster: &Cluster, prefix: &str) -> String {
     let map = cluster.map_of(NODES[0]);
     let keys = (0..1_000).map(|i| format!("{prefix}-{i}"));
@@ -58,7 +58,7 @@ fn with_client(segment_bytes: usize, seed: u64) -> (Cluster, Client, String) {
     (cluster, client, key)
 }
 
-/// One write through a certain node, asked until it is done.
+/// Appends to `key` through `node`, retrying until the write is applied.
 fn write_at(
     cluster: &mut Cluster,
     client: &mut Client,
@@ -99,7 +99,7 @@ fn a_command_that_is_sent_again_through_another_lane_is_done_once() {
     let (mut cluster, mut client, key) = with_client(48 << 20, 2);
     client.sequence += 1;
     let frame = client.frame(OperationKind::Increment, &key, &5_i64.to_le_bytes());
-    // All at once, and each again.
+    // The command is sent twice to every node, all at once.
     let asked: Vec<_> =
         NODES.iter().chain(&NODES).map(|&node| client.send(&mut cluster, node, &frame)).collect();
     let reply_on = |connection| Client::answer(&mut cluster, connection, 500).expect("answered");
@@ -131,8 +131,7 @@ fn a_lost_leader_holds_the_others_up_until_its_lane_has_another() {
         let is_replaced = cluster.leader(led).is_some_and(|leader| leader != lost);
         assert!(is_replaced, "{led} has another leader");
         cluster.start(lost);
-        cluster.run_until(ROUNDS, is_whole);
-        cluster.assert_replicas_agree();
+        cluster.assert_agree_once(ROUNDS, is_whole);
         let expected = [&b"xxx"[..], &[b'y'; 10]].concat();
         client.assert_reads(&mut cluster, &key, &expected);
     }
@@ -181,8 +180,7 @@ fn all_of_it_comes_back_from_snapshots_and_logs() {
         let snapshots = NODES.map(|node| cluster.status(node).snapshots);
         println!("round {round}: {snapshots:?} snapshots");
         cluster.restart_all();
-        cluster.run_until(ROUNDS, is_whole);
-        cluster.assert_replicas_agree();
+        cluster.assert_agree_once(ROUNDS, is_whole);
         client.assert_reads(&mut cluster, &key, &vec![b'z'; 12 * (round + 1)]);
     }
     let covered = |node: NodeId| cluster.replica(node, G2).expect("here").snapshot_index.0 > 0;
@@ -212,7 +210,7 @@ fn a_log_that_is_long_to_replay_takes_no_lanes_snapshot_back() {
     door.cluster.assert_replicas_agree();
 }
 
-/// It lacks entries of every lane that nobody has any more.
+/// The returning node lacks entries of every lane that all other nodes have compacted.
 #[test]
 fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
     for away in NODES {
@@ -226,8 +224,7 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
             write_at(&mut cluster, &mut client, node, &key, b"w");
         }
         cluster.start(away);
-        cluster.run_until(20_000, is_whole);
-        cluster.assert_replicas_agree();
+        cluster.assert_agree_once(20_000, is_whole);
         let snapshot = cluster.replica(away, G2).expect("here").snapshot_index;
         assert!(snapshot.0 > 0, "it was sent a state");
         write_at(&mut cluster, &mut client, away, &key, b"!");
@@ -236,16 +233,15 @@ fn a_node_that_was_away_for_long_gets_the_state_and_goes_on_with_all_lanes() {
     }
 }
 
-/// Who stays may have all of the group's own log, and lack what another lane's leader has in its state only.
+/// The remaining member may have the whole first lane, but lack entries that another lane's leader has compacted.
 #[test]
 fn nobody_leaves_before_those_who_stay_have_the_state() {
     for seed in 20..extent(21, 24) {
         let (mut cluster, mut client, key) = with_client(1 << 20, seed);
         let big = self::key(&cluster, "big");
         let leader = cluster.leader(G2).expect("it is whole");
-        let others: Vec<NodeId> = NODES.into_iter().filter(|node| *node != leader).collect();
-        let (stays, writer) = (others[0], others[1]);
-        // The writer hears how far all lanes are, or could not answer.
+        let [stays, writer] = cluster.others(leader)[..] else { panic!("three nodes") };
+        // Only one direction is cut, because the writer needs the progress of all lanes in order to reply.
         cluster.cuts.insert((writer, stays));
         for _ in 0..60 {
             let connection = client.send_put(&mut cluster, writer, &big, &vec![b'v'; 300 << 10]);
@@ -255,8 +251,7 @@ fn nobody_leaves_before_those_who_stay_have_the_state() {
         cluster.cuts.clear();
         cluster.run_until(400, |cluster| {
             let asked = cluster.leader(G2).unwrap_or(leader);
-            let operation = GroupOperation::Set { voters: vec![stays] };
-            cluster.administer(asked, G2, operation);
+            cluster.administer(asked, G2, GroupOperation::Set { voters: vec![stays] });
             cluster.run_rounds(50);
             cluster.holders(G2) == [stays]
         });
@@ -303,7 +298,7 @@ fn slots_move_there_and_back() {
     }
 }
 
-/// Where nothing is written, nobody writes for others to see it.
+/// Idle lanes must not append entries only to announce their progress.
 #[test]
 fn a_group_at_rest_costs_nothing() {
     let mut cluster = started(48 << 20, 21);
@@ -314,7 +309,7 @@ fn a_group_at_rest_costs_nothing() {
     assert!(cluster.sleeps());
 }
 
-/// Everything fails again and again; what was acknowledged is there once.
+/// Every acknowledged write must be applied exactly once under repeated random faults.
 #[test]
 fn storms() {
     for seed in 30..extent(32, 36) {
@@ -334,16 +329,12 @@ fn storms() {
             let node = ids[random.usize(..ids.len())];
             let answer = write_somewhere(&mut cluster, &mut client, node, &key);
             number += 1;
-            assert_eq!(
-                (answer.status, answer.number),
-                (Status::Ok, number),
-                "seed {seed}, {round}"
-            );
+            let result = (answer.status, answer.number);
+            assert_eq!(result, (Status::Ok, number), "seed {seed}, {round}");
         }
         cluster.faults = Faults::default();
         cluster.start_stopped();
-        cluster.run_until(20_000, is_whole);
-        cluster.assert_replicas_agree();
+        cluster.assert_agree_once(20_000, is_whole);
         client.assert_reads(&mut cluster, &key, number.to_string().as_bytes());
     }
 }
@@ -370,7 +361,7 @@ fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
     cluster.crash_each(NODES);
     cluster.now.0 += 3_600_000_000;
     cluster.start_each(NODES);
-    // From the first moment in which a lane takes commands.
+    // Writes start as soon as a lane accepts commands.
     let mut asked = Vec::new();
     for round in 0..60 {
         cluster.round();

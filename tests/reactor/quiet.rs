@@ -1,4 +1,4 @@
-//! Nodes with nothing to do, and nodes whose loss is known.
+//! Tests that idle nodes sleep, and that known node failures are handled promptly.
 
 use sunstar::base::GroupId;
 
@@ -23,7 +23,7 @@ fn a_cluster_without_work_sends_nothing_and_sleeps() {
     cluster.sent.clear();
     cluster.run_rounds(100 * TIMEOUT);
     assert!(cluster.sent.is_empty(), "{:?}", cluster.sent);
-    // It wakes for work, and falls asleep after it.
+    // The cluster wakes for a request, and sleeps again afterwards.
     let group = GroupId(3);
     let (mut client, key) = Client::with_key(&mut cluster, group);
     client.put(&mut cluster, &key, b"v");
@@ -36,8 +36,7 @@ fn a_cluster_without_work_sends_nothing_and_sleeps() {
 #[test]
 fn a_dead_node_keeps_no_core_awake_and_gets_its_groups_back() {
     let (mut cluster, group) = (settled(63), GroupId(1));
-    let lost = cluster.leader(group).expect("settled");
-    cluster.crash(lost);
+    let lost = cluster.crash_leader(group);
     cluster.run_until(20 * TIMEOUT, |it| it.leader(group).is_some() && it.sleeps());
     cluster.start(lost);
     cluster.run_until(50 * TIMEOUT, |it| it.leader(group) == Some(lost));
@@ -45,15 +44,10 @@ fn a_dead_node_keeps_no_core_awake_and_gets_its_groups_back() {
 
 #[test]
 fn a_killed_leader_is_replaced_well_before_an_election_timeout() {
-    let mut cluster = settled(62);
-    let group = GroupId(1);
-    let lost = cluster.leader(group).expect("settled");
-    cluster.crash(lost);
-    let groups = 1..=GROUPS;
-    let led = |cluster: &mut Cluster| {
-        groups.clone().all(|group| cluster.leader(GroupId(group)).is_some_and(|node| node != lost))
-    };
-    cluster.run_until(TIMEOUT / 2, led);
+    let (mut cluster, group) = (settled(62), GroupId(1));
+    let lost = cluster.crash_leader(group);
+    let is_led = |it: &Cluster, group| it.leader(GroupId(group)).is_some_and(|node| node != lost);
+    cluster.run_until(TIMEOUT / 2, |it| (1..=GROUPS).all(|group| is_led(it, group)));
     let (mut client, key) = Client::with_key(&mut cluster, group);
     client.put(&mut cluster, &key, b"v");
 }

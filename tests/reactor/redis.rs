@@ -1,4 +1,4 @@
-//! Redis' commands as its clients send them, each with what Redis answers.
+//! Tests Redis commands through a gateway against the replies that Redis gives.
 
 mod across;
 mod across_blocking;
@@ -52,15 +52,13 @@ fn assert_script(lines: &str) {
 #[test]
 fn strings() {
     let (mut door, client) = Door::new(1, false).with_client();
-    // Until the group goes by the newest version of the cluster, some answers are those of before.
+    // Some replies keep their old form until the group adopts the newest cluster version.
     let is_amended = |door: &mut Door| door.say(client, "INCRBYFLOAT {t}f inf").contains("NaN");
     assert!((0..1_000).any(|_| is_amended(&mut door) || {
         door.pass(10);
         false
     }));
-    door.script(
-        client,
-        "GET {t}a => $-1
+    let script = "GET {t}a => $-1
          SET {t}a one => +OK
          set {t}a two NX => $-1
          SET {t}a two XX GET => $3 one
@@ -99,8 +97,8 @@ fn strings() {
          LCS {t}l1 {t}l2 => $6 mytext
          LCS {t}l1 {t}l2 LEN => :6
          LCS {t}l1 {t}l2 IDX MINMATCHLEN 4 WITHMATCHLEN => *4 $7 matches *1 *3 *2 :4 :7 *2 :5 :8 :4 $3 len :6
-         LCS {t}l1 {t}l2 IDX LEN => -ERR If you want both the length and indexes, please just use IDX.",
-    );
+         LCS {t}l1 {t}l2 IDX LEN => -ERR If you want both the length and indexes, please just use IDX.";
+    door.script(client, script);
 }
 
 #[test]
@@ -180,22 +178,20 @@ fn keys_and_how_long_they_stay() {
     );
 }
 
-/// Nulls, maps and numbers have forms of their own there.
+/// RESP3 has its own encodings of nulls, maps and numbers.
 #[test]
 fn replies_in_resp3() {
     let (mut door, client) = Door::new(1, false).with_client();
     assert!(door.say(client, "HELLO 3").starts_with("%7 "));
-    door.script(
-        client,
-        "GET {t}a => _
+    let script = "GET {t}a => _
          SET {t}a x XX => _
          SET {t}a ohmytext => +OK
          SET {t}b mynewtext => +OK
          MGET {t}a {t}none => *2 $8 ohmytext _
          LCS {t}a {t}b IDX MINMATCHLEN 4 => %2 $7 matches *1 *2 *2 :4 :7 *2 :5 :8 $3 len :6
          INCRBYFLOAT {t}f 0.5 => $3 0.5
-         BITFIELD {t}d SET u2 0 3 OVERFLOW FAIL INCRBY u2 0 1 => *2 :0 _",
-    );
+         BITFIELD {t}d SET u2 0 3 OVERFLOW FAIL INCRBY u2 0 1 => *2 :0 _";
+    door.script(client, script);
 }
 
 #[test]
@@ -212,7 +208,7 @@ fn what_is_known_of_a_key() {
     );
 }
 
-/// As Redis counts them: what is only written to is not looked up.
+/// As in Redis, a key that is only written counts as neither a hit nor a miss.
 #[test]
 fn keys_that_are_looked_up_are_counted() {
     let (mut door, client) = Door::new(1, false).with_client();
@@ -286,13 +282,11 @@ fn transactions() {
     );
 }
 
-/// Each is answered in its place, and sees what was queued before it.
+/// A keyless command is answered in queue order, and sees the effects of the commands before it.
 #[test]
 fn transactions_with_commands_that_have_no_key() {
     let (mut door, client) = Door::new(1, false).with_client();
-    door.script(
-        client,
-        "CLIENT SETNAME me => +OK
+    let script = "CLIENT SETNAME me => +OK
          MULTI => +OK
          CLIENT GETNAME => +QUEUED
          CONFIG GET maxmemory-policy => +QUEUED
@@ -338,9 +332,9 @@ fn transactions_with_commands_that_have_no_key() {
          INCR {t}a => +QUEUED
          EXEC => *-1
          CLIENT GETNAME => $3 you
-         GET {t}a => $1 7",
-    );
-    // What is sent behind it is answered behind it.
+         GET {t}a => $1 7";
+    door.script(client, script);
+    // Commands that are pipelined after `EXEC` are answered after it.
     let all = "MULTI\r\nDBSIZE\r\nINCR {t}a\r\nINFO cpu\r\nEXEC\r\nPING\r\nGET {t}a";
     let heard = door.say(client, all);
     assert!(heard.starts_with("+OK +QUEUED +QUEUED +QUEUED *3 :1 :8 $"), "{heard}");
@@ -350,9 +344,7 @@ fn transactions_with_commands_that_have_no_key() {
 #[test]
 fn watched_keys() {
     let (mut door, clients) = Door::new(1, false).with_clients::<2>();
-    door.script(
-        clients[0],
-        "WATCH => -ERR wrong number of arguments for 'watch' command
+    let script = "WATCH => -ERR wrong number of arguments for 'watch' command
          WATCH {t}a => +OK
          SET {t}a 2 => +OK
          MULTI => +OK
@@ -365,10 +357,10 @@ fn watched_keys() {
          GET {t}a => +QUEUED
          EXEC => *1 $1 3
          WATCH {t}a {t}b => +OK
-         WATCH b => -CROSSSLOT Keys in request don't hash to the same slot",
-    );
+         WATCH b => -CROSSSLOT Keys in request don't hash to the same slot";
+    door.script(clients[0], script);
     assert_eq!(door.say(clients[1], "SET {t}b 1"), "+OK");
-    // All in one breath, and with a command that needs no key.
+    // The next transactions are sent as one pipeline, which includes a keyless command.
     let again = "MULTI\r\nSET {t}a x\r\nPING\r\nEXEC\r\nWATCH {t}a\r\nMULTI\r\nINCR {t}a\r\nEXEC";
     assert_eq!(door.say(clients[0], again), "+OK +QUEUED +QUEUED *-1 +OK +OK +QUEUED *1 :4");
     assert!(door.say(clients[0], "HELLO 3").starts_with("%7 "));
@@ -404,16 +396,14 @@ fn what_is_sent_twice_with_once_happens_once() {
 #[test]
 fn the_keys_of_all_slots() {
     let (mut door, client) = Door::new(1, false).with_client();
-    door.script(
-        client,
-        "DBSIZE => :0
+    let script = "DBSIZE => :0
          RANDOMKEY => $-1
          KEYS * => *0
          SCAN 0 => *2 $1 0 *0
          SCAN x => -ERR invalid cursor
          SCAN 0 COUNT 0 => -ERR syntax error
-         FLUSHALL NOW => -ERR syntax error",
-    );
+         FLUSHALL NOW => -ERR syntax error";
+    door.script(client, script);
     let keys: Vec<String> = (0..300).map(|number| format!("key-{number}")).collect();
     for key in &keys {
         assert_eq!(door.say(client, &format!("SET {key} v")), "+OK");
@@ -441,38 +431,33 @@ fn the_keys_of_all_slots() {
     let chosen: std::collections::BTreeSet<String> =
         (0..20).map(|_| door.say(client, "RANDOMKEY")).collect();
     assert!(chosen.len() > 1 && chosen.iter().all(|reply| reply.contains(" key-")), "{chosen:?}");
-    door.script(
-        client,
-        "CLUSTER COUNTKEYSINSLOT 16384 => -ERR Invalid slot
+    let script = "CLUSTER COUNTKEYSINSLOT 16384 => -ERR Invalid slot
          SET {t}a 1 => +OK
          SET {t}b 1 => +OK
          CLUSTER COUNTKEYSINSLOT 15891 => :2
          FLUSHALL => +OK
          DBSIZE => :0
-         CLUSTER GETKEYSINSLOT 15891 10 => *0",
-    );
+         CLUSTER GETKEYSINSLOT 15891 10 => *0";
+    door.script(client, script);
 }
 
-/// Keys that no single entry can concern are refused before anything is done.
+/// A command whose keys cannot share one log entry is rejected before it has any effect.
 #[test]
 fn keys_of_several_slots() {
     let (mut door, client) = Door::new(1, false).with_client();
     let cross_slot = "-CROSSSLOT Keys in request don't hash to the same slot";
-    for command in
-        ["MGET a b", "MSET a 1 b 2", "DEL a b", "RENAME a b", "COPY a b", "BITOP NOT a b"]
-    {
+    let cases = ["MGET a b", "MSET a 1 b 2", "DEL a b", "RENAME a b", "COPY a b", "BITOP NOT a b"];
+    for command in cases {
         assert_eq!(door.say(client, command), cross_slot, "{command}");
     }
     assert_eq!(door.say(client, "GET a"), "$-1");
 }
 
-/// Clients that know of no slots need not: what can be carried out slot by slot is.
+/// A forwarding gateway hides slots from clients by splitting commands by slot where possible.
 #[test]
 fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
     let (mut door, client) = Door::new(3, true).with_client();
-    door.script(
-        client,
-        "MSET a 1 b 2 c 3 => +OK
+    let script = "MSET a 1 b 2 c 3 => +OK
          MSET a 1 b => -ERR wrong number of arguments for 'mset' command
          MGET c none a b a => *5 $1 3 $-1 $1 1 $1 2 $1 1
          EXISTS a b none a => :3
@@ -487,6 +472,6 @@ fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
          MGET a b {a}x => *3 $1 4 $1 2 $1 3
          EXPIRETIME b => :8000000000
          MSETNX a 1 b 2 => -CROSSSLOT Keys in request don't hash to the same slot
-         RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot",
-    );
+         RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot";
+    door.script(client, script);
 }

@@ -1,4 +1,4 @@
-//! Clients of Redis that keep copies of values: whatever changes, they are told.
+//! Tests client-side caching: every change of a tracked key must send an invalidation.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use sunstar_testbed::extent;
 
 use super::front_door::Door;
 
-/// A client that keeps copies, and one that writes.
+/// Starts a cluster with one tracking client and one writing client.
 fn open(nodes: u64, forward: bool, options: &str) -> (Door, ConnectionId, ConnectionId) {
     let (mut door, [client, writer]) = Door::new(nodes, forward).with_clients();
     assert!(door.say(client, "HELLO 3").starts_with("%7 "));
@@ -37,12 +37,12 @@ fn what_was_read_is_told_once_when_it_changes() {
         assert!(door.say(writer, writes).starts_with('+'), "{writes}");
         assert_eq!(door.hear(client), heard, "{writes}");
     }
-    // By itself as well, and by other commands that read.
+    // Other read commands track keys too, and the client's own writes invalidate them.
     assert_eq!(door.say(client, "MGET {t}a {t}b"), "*2 $1 3 $1 3");
     assert_eq!(door.say(client, "SET {t}a 4"), format!("+OK {}", told(&["{t}a"])));
     assert_eq!(door.say(writer, "DEL {t}b"), ":1");
     assert_eq!(door.hear(client), told(&["{t}b"]));
-    // What was read by a transaction.
+    // Reads inside a transaction are tracked too.
     assert_eq!(door.say(client, "MULTI\r\nSTRLEN {t}a\r\nEXEC"), "+OK +QUEUED *1 :1");
     assert_eq!(door.say(writer, "APPEND {t}a x"), ":2");
     assert_eq!(door.hear(client), told(&["{t}a"]));
@@ -92,7 +92,7 @@ fn who_names_prefixes_is_told_of_keys_that_it_never_read() {
     assert_eq!(door.hear(client), "", "what it did itself");
 }
 
-/// Redis forgets then that the client has read the key.
+/// In this case, Redis itself forgets that the client has read the key.
 #[test]
 fn who_is_not_told_of_its_own_writes_is_told_of_others_afterwards() {
     let (mut door, client, writer) = open(1, false, "NOLOOP");
@@ -102,7 +102,7 @@ fn who_is_not_told_of_its_own_writes_is_told_of_others_afterwards() {
     assert_eq!(door.hear(client), told(&["{t}a"]));
 }
 
-/// The node's own replica tells what changed, whoever leads.
+/// Invalidations come from the node's local replica, whichever node leads.
 #[test]
 fn a_node_that_is_cut_off_tells_its_clients_to_forget_all() {
     let (mut door, client, writer) = open(3, true, "");
@@ -118,10 +118,9 @@ fn a_node_that_is_cut_off_tells_its_clients_to_forget_all() {
         door.cluster.step(NodeId(1), Input::NodeDown { node: other });
         door.cluster.step(other, Input::NodeDown { node: NodeId(1) });
     }
-    let mut heard = String::new();
-    (0..5).for_each(|_| heard += &door.hear(client));
+    let heard: String = (0..5).map(|_| door.hear(client)).collect();
     assert!(heard.contains(ALL), "{heard}");
-    // Clients still reach the others, of whose changes nothing is heard: a copy is of no use.
+    // Reads still reach the other nodes, but their changes do not arrive, so each value is invalidated at once.
     let led = |key: &str| door.cluster.leader(door.cluster.group_of(key)) != Some(NodeId(1));
     let key = ["a", "b", "c", "d"].into_iter().find(|key| led(key)).expect("others lead by now");
     assert_eq!(door.say(client, &format!("GET {key}")), format!("$1 1 {}", told(&[key])));
@@ -134,15 +133,14 @@ fn a_slot_that_leaves_its_group_is_to_be_forgotten() {
     let slot = Slot::of_key(b"{t}a");
     assert_ne!(door.cluster.map().group_of(slot), GroupId(1));
     door.cluster.move_slot(slot, GroupId(1));
-    let mut heard = String::new();
-    (0..20).for_each(|_| heard += &door.hear(client));
+    let heard: String = (0..20).map(|_| door.hear(client)).collect();
     assert_eq!(heard, ALL);
     assert_eq!(door.say(client, "GET {t}a"), "_");
     assert_eq!(door.say(writer, "SET {t}a 1"), "+OK");
     assert_eq!(door.hear(client), told(&["{t}a"]));
 }
 
-/// A client that keeps whatever it is answered, until it is told to forget it.
+/// A client that caches every reply until it is invalidated.
 #[derive(Default)]
 struct Keeper {
     copies: BTreeMap<String, String>,
@@ -151,7 +149,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Takes in what it was sent, in its order: no value has a space in it.
+    /// Processes replies and invalidations in order. No value contains a space.
     fn take(&mut self, sent: &str) {
         let mut words = sent.split(' ').filter(|word| !word.is_empty());
         while let Some(word) = words.next() {
@@ -172,7 +170,7 @@ impl Keeper {
     }
 }
 
-/// Reads and writes cross, keys expire, and nodes come and go: whenever all is quiet, every copy is right.
+/// Checks that cached values are correct whenever the cluster is idle, under racing writes, expiry and crashes.
 fn keep_copies_through_a_storm(seed: u64) -> usize {
     let mut random = fastrand::Rng::with_seed(seed);
     let (mut door, client, writer) = open(3, true, "");
@@ -203,7 +201,7 @@ fn keep_copies_through_a_storm(seed: u64) -> usize {
         }
         if step % 50 == 0 {
             door.settle();
-            // Until whoever leads is known, and what expires is gone: a quarter of a second late, at most.
+            // The wait covers elections and expiry, which is at most 250 ms late.
             door.pass(600);
             door.heard(writer);
         }

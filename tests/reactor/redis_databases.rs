@@ -33,8 +33,7 @@ pub(crate) fn play(door: &mut Door, lines: &str) {
 #[test]
 fn databases_are_apart_with_and_without_forwarding() {
     for (nodes, forward) in [(1, false), (3, true)] {
-        play(
-            &mut Door::new(nodes, forward),
+        let lines =
             "1 SET $a 0; SELECT 1; GET $a; INCR $a; GET $a; RPUSH $z x => +OK +OK $-1 :1 $1 1 :1
              1 DBSIZE; SELECT 16; KEYS $z => :2 -ERR DB index is out of range *1 $1 $z
              2 DBSIZE; SCAN 0; RANDOMKEY; MOVE $a 1 => :1 *2 $1 0 *1 $1 $a $1 $a :0
@@ -42,32 +41,28 @@ fn databases_are_apart_with_and_without_forwarding() {
              1 GET $a; MOVE $a 2; DBSIZE => $1 0 :1 :0
              1 MULTI; SET $a 7; SELECT 2; GET $a; EXEC; GET $a => +OK *3 +OK +OK $1 0 $1 0
              1 FLUSHDB; DBSIZE; RESET; DBSIZE => +OK :0 +RESET :2
-             1 FLUSHALL; DBSIZE; SELECT 1; DBSIZE => +OK :0 +OK :0",
-        );
+             1 FLUSHALL; DBSIZE; SELECT 1; DBSIZE => +OK :0 +OK :0";
+        play(&mut Door::new(nodes, forward), lines);
     }
 }
 
 #[test]
 fn watches_and_waits_belong_to_their_database() {
-    play(
-        &mut Door::new(3, true),
-        "1 SELECT 1; WATCH $a; SELECT 0; SET $a 1; MULTI; EXEC => +OK +OK +OK +OK +OK *0
+    let lines = "1 SELECT 1; WATCH $a; SELECT 0; SET $a 1; MULTI; EXEC => +OK +OK +OK +OK +OK *0
          1 SELECT 1; WATCH $a; SET $a 1; DEL $a; SELECT 0; MULTI; EXEC => +OK +OK +OK :1 +OK +OK *-1
          1 MULTI; SET $a 1; SELECT 1; SET $a 2; EXEC => +OK *3 +OK +OK +OK
          1 WATCH $a; SWAPDB 0 1; MULTI; EXEC => +OK +OK +OK *-1
          1 BLPOP $b 0 =>
          2 RPUSH $b x; LLEN $b; MOVE $b 1 => :1 :1 :1
-         1 => *2 $1 $b $1 x",
-    );
+         1 => *2 $1 $b $1 x";
+    play(&mut Door::new(3, true), lines);
 }
 
 #[test]
 fn keys_of_one_group_are_changed_together_and_others_can_be_refused() {
     let mut door = Door::new(3, true);
     door.gateway.refuse_cross_group();
-    play(
-        &mut door,
-        "1 MSETNX $a 1 $b 2; EXPIRE $a 100; RENAME $a $b; MGET $a $b; TTL $b => :1 :1 +OK *2 $-1 $1 1 :100
+    let lines = "1 MSETNX $a 1 $b 2; EXPIRE $a 100; RENAME $a $b; MGET $a $b; TTL $b => :1 :1 +OK *2 $-1 $1 1 :100
          1 WATCH $a $b; MULTI; INCR $a; PING; INCR $b; EXEC => +OK +OK *3 :1 +PONG :2
          1 WATCH $a $b; INCR $b; MULTI; INCR $a; EXEC; DEL $a $b => +OK :3 +OK *-1 :2
          1 BLPOP $a $b 0 =>
@@ -77,15 +72,13 @@ fn keys_of_one_group_are_changed_together_and_others_can_be_refused() {
          1 MSET $a 1 $z 1 => -CROSSSLOT…
          1 BLPOP $a $z 0 => -CROSSSLOT…
          1 SWAPDB 0 1 => -CROSSSLOT…
-         1 LLEN $a; EXISTS $z => :1 :0",
-    );
+         1 LLEN $a; EXISTS $z => :1 :0";
+    play(&mut door, lines);
 }
 
 #[test]
 fn work_on_several_groups_is_split_by_slot() {
-    play(
-        &mut Door::new(3, true),
-        "1 SELECT 3; MULTI; MSET $a 1 $z 2; PING; INCR $z; MGET $z $b $a; EXEC => +OK +OK *4 +OK +PONG :3 *3 $1 3 $-1 $1 1
+    let lines = "1 SELECT 3; MULTI; MSET $a 1 $z 2; PING; INCR $z; MGET $z $b $a; EXEC => +OK +OK *4 +OK +PONG :3 *3 $1 3 $-1 $1 1
          1 WATCH $a; INCR $a; MULTI; INCR $z; EXEC; GET $z => +OK :2 +OK *-1 $1 3
          1 WATCH $a; MULTI; INCR $z; INCR $a; EXEC; GET $z => +OK +OK *2 :4 :3 $1 4
          1 WATCH $a $z; MULTI; INCR $z; EXEC => +OK +OK -CROSSSLOT…
@@ -93,15 +86,13 @@ fn work_on_several_groups_is_split_by_slot() {
          1 MULTI; GET $z; DEL $a $b $z; MSET $a 1 $z; EXEC => +OK *3 $1 4 :2 -ERR wrong number…
          1 BRPOP $a $z 0.05; BRPOP $a $z 0; PING => *-1
          2 SELECT 3; RPUSH $z x y => +OK :2
-         1 RPUSH $a w; BRPOP $a $z 0; LLEN $z => *2 $1 $z $1 y +PONG :1 *2 $1 $a $1 w :1",
-    );
+         1 RPUSH $a w; BRPOP $a $z 0; LLEN $z => *2 $1 $z $1 y +PONG :1 *2 $1 $a $1 w :1";
+    play(&mut Door::new(3, true), lines);
 }
 
 #[test]
 fn commands_without_keys_wait_for_the_verdict_on_watched_keys() {
-    play(
-        &mut Door::new(1, false),
-        "1 WATCH $a; MULTI; PING; EXEC => +OK +OK *1 +PONG
-         1 WATCH $a; SET $a 1; MULTI; SELECT 1; PING; GET $a; EXEC; GET $a => +OK +OK +OK *-1 $1 1",
-    );
+    let lines = "1 WATCH $a; MULTI; PING; EXEC => +OK +OK *1 +PONG
+         1 WATCH $a; SET $a 1; MULTI; SELECT 1; PING; GET $a; EXEC; GET $a => +OK +OK +OK *-1 $1 1";
+    play(&mut Door::new(1, false), lines);
 }

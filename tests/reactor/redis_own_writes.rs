@@ -4,7 +4,7 @@ use sunstar::base::{ConnectionId, NodeId};
 
 use super::front_door::Door;
 
-/// One of each group.
+/// One key of each group.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 const ALL: &str = ">2 $10 invalidate _";

@@ -108,7 +108,7 @@ fn a_long_message_needs_version_4_and_long_names_are_refused() {
         (ClusterVersion::FOURTH, ["PUBLISH", &long, "a"], "the names of the channels exceed"),
     ] {
         let mut door = Door::of_version(3, true, version);
-        // As just after a start, when it goes by what the nodes' programs know.
+        // A gateway that has just started assumes the version that the nodes' binaries support.
         door.gateway.set_cluster_version(ClusterVersion::FOURTH);
         door.connect(WRITER.0);
         door.ask_with(WRITER, &command);

@@ -9,15 +9,13 @@ use sunstar::resp::acl_lookup;
 use super::front_door::Door;
 use super::redis_databases::{play, with_keys};
 
-/// Of `return 1` and `return 2`.
+/// The SHA-1 digests of `return 1` and `return 2`.
 const ONE: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 const TWO: &str = "7f923f79fe76194c868d7e1d0820de36700eb649";
 
 #[test]
 fn scripts_use_the_keys_of_one_group() {
-    play(
-        &mut Door::new(3, true),
-        r#"1 SET $a 1; EVAL "return redis.call('incr', KEYS[1])" 1 $a; GET $a => +OK :2 $1 2
+    let lines = r#"1 SET $a 1; EVAL "return redis.call('incr', KEYS[1])" 1 $a; GET $a => +OK :2 $1 2
            1 EVAL "return redis.call('rename', KEYS[1], KEYS[3])" 3 $a "" $b => +OK
            1 EVAL_RO "return redis.call('get', '$b')" 1 $a => $1 2
            1 EVAL_RO "return redis.call('del', '$b')" 1 $b => -ERR Write commands are not allowed…
@@ -32,17 +30,16 @@ fn scripts_use_the_keys_of_one_group() {
            1 SADD $z b a; EVAL "return redis.call('sort', '$z', 'by', '_')" 1 $z => :2 *2 $1 a $1 b
            2 BLPOP $a 0 =>
            1 EVAL "redis.call('rpush', '$a', 'x') return redis.call('llen', '$a')" 1 $b => :1
-           2 => *2 $1 $a $1 x"#,
-    );
+           2 => *2 $1 $a $1 x"#;
+    play(&mut Door::new(3, true), lines);
 }
 
 #[test]
 fn a_new_gateway_finds_scripts_until_they_are_flushed() {
     let mut door = Door::new(3, true);
-    play(
-        &mut door,
-        &format!("1 SCRIPT LOAD 'return 1'; EVAL 'return 2' 0; FLUSHALL => $40 {ONE} :2 +OK"),
-    );
+    let lines =
+        format!("1 SCRIPT LOAD 'return 1'; EVAL 'return 2' 0; FLUSHALL => $40 {ONE} :2 +OK");
+    play(&mut door, &lines);
     door.restart(true);
     let lines = format!(
         "1 INCR $a; EVALSHA {ONE} 1 $z; MULTI; INCR $a; EVALSHA {TWO} 1 $z; EXEC => :1 :1 +OK *2 :2 :2
@@ -105,7 +102,7 @@ fn a_script_is_bound_by_the_rights_of_its_user() {
     play(&mut door, &lines);
 }
 
-/// Stands once in each long source.
+/// A marker that occurs once in each long script.
 const MARK: &str = "the shared helpers of a library";
 
 /// A script of 20 kB.
@@ -113,7 +110,7 @@ fn long(body: &str) -> String {
     format!("{body} --{MARK}{}", ".".repeat(20_000))
 }
 
-/// Loads it, and returns its SHA-1.
+/// Loads `body` as a long script, and returns its SHA-1.
 fn load(door: &mut Door, body: &str) -> String {
     let client = door.connect(9);
     let sha = door.say(client, &format!("SCRIPT LOAD \"{}\"", long(body)))[4..].to_owned();
@@ -173,9 +170,8 @@ fn a_transaction_has_each_source_once_at_most() {
 #[test]
 fn functions_and_once_name_their_sources_too() {
     let mut door = Door::new(3, true);
-    let library = long(
-        r"#!lua name=a\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)",
-    );
+    let source = r"#!lua name=a\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)";
+    let library = long(source);
     play(&mut door, &format!("1 FUNCTION LOAD \"{library}\" => $1 a"));
     let client = door.connect(3);
     let session = door.open_session(client);

@@ -1,11 +1,11 @@
-//! Watched keys, as clients of Redis see them: which commands fail a transaction, and what moves of the slot change.
+//! Tests `WATCH`: which commands abort a transaction, and how slot moves affect watched keys.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 
 use super::front_door::Door;
 
-/// Which commands of another client fail the transactions of one that watches `{t}k` (`x`): where the key is not
-/// there, where it holds 5, and where it holds 5 for a while. `{t}o` holds 1. As Redis 7.2 does.
+/// Commands with an `x` for each state of `{t}k` in which they abort a watching transaction, as in Redis 7.2. The
+/// states are: absent, 5, and 5 with a TTL. `{t}o` holds 1.
 const TOUCHING: &str = "
     xxx SET {t}k 5
     x-- SET {t}k 5 NX
@@ -103,13 +103,13 @@ const TOUCHING: &str = "
     -xx FLUSHALL ASYNC
 ";
 
-/// A node whose groups go by the newest rules.
+/// Starts a node whose groups use the newest cluster version.
 fn newest(forward: bool) -> Door {
     let mut door = Door::new(1, forward);
     door.cluster.run_until(2_000, |cluster| {
         cluster.reactor(NodeId(1)).cluster_version() == ClusterVersion::NEWEST
     });
-    // Each group's log has to say so, too.
+    // Each group must also commit the version to its log.
     door.pass(100);
     door
 }
@@ -132,7 +132,7 @@ fn what_changes_a_watched_key_is_what_changes_it_for_redis() {
     }
 }
 
-/// Redis lengthens the value, or creates the key, and forgets to say so.
+/// Redis extends the value or creates the key, but fails to notify watchers.
 #[test]
 fn an_overflow_that_lengthens_a_value_has_changed_it() {
     let (mut door, [one, other]) = newest(false).with_clients();
@@ -144,28 +144,26 @@ fn an_overflow_that_lengthens_a_value_has_changed_it() {
 #[test]
 fn a_key_that_came_and_went_has_changed() {
     let (mut door, [one, other]) = newest(false).with_clients();
-    // Told in one breath: what is read behind `WATCH` is not older than it.
+    // A read that is pipelined after `WATCH` must not see an older state than the `WATCH`.
     assert_eq!(door.say(one, "WATCH {t}lock\r\nGET {t}lock"), "+OK $-1");
     assert_eq!(door.say(other, "SET {t}lock 1\r\nDEL {t}lock"), "+OK :1");
     assert_eq!(door.say(one, "MULTI\r\nSET {t}lock 2\r\nEXEC"), "+OK +QUEUED *-1");
-    door.script(
-        one,
-        "GET {t}lock => $-1
+    let script = "GET {t}lock => $-1
          WATCH {t}lock {t}lock => +OK
          WATCH {t}lock => +OK
          MULTI => +OK
          SET {t}lock 2 => +QUEUED
          EXEC => *1 +OK
-         DBSIZE => :1",
-    );
-    // What had expired before has not changed by being removed; what expires meanwhile has.
+         DBSIZE => :1";
+    door.script(one, script);
+    // Removing a key that had expired before `WATCH` is no change, but expiry after `WATCH` is one.
     assert_eq!(door.say(one, "SET {t}lock 1 PX 50"), "+OK");
     door.pass(400);
     assert_eq!(door.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *0");
     assert_eq!(door.say(one, "SET {t}lock 1 PX 50\r\nWATCH {t}lock"), "+OK +OK");
     door.pass(400);
     assert_eq!(door.say(one, "MULTI\r\nEXEC"), "+OK *-1");
-    // A second look does not make good what changed after the first.
+    // A second `WATCH` does not hide a change made after the first.
     assert_eq!(door.say(one, "WATCH {t}lock"), "+OK");
     assert_eq!(door.say(other, "SET {t}lock 1"), "+OK");
     assert_eq!(door.say(one, "WATCH {t}lock\r\nMULTI\r\nEXEC"), "+OK +OK *-1");
@@ -232,7 +230,7 @@ fn what_nobody_watches_any_more_takes_no_memory() {
         door.say(client, ending);
         before.get_or_insert_with(|| held(&door));
     }
-    // A mark takes more than 100 bytes; the session remembers its last results.
+    // A leaked watch would take over 100 bytes. The margin is for the session's stored results.
     let more = held(&door).saturating_sub(before.expect("there were some"));
     assert!(more < 1_000, "{more} bytes more");
 }

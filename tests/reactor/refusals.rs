@@ -1,5 +1,4 @@
-//! Frames of which a part could be served and a part could not: which are refused whole, and which are
-//! answered one by one.
+//! Tests frames that can be served only in part: some are rejected whole, and others are answered per command.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, SessionId};
 use sunstar::wire::client::{
@@ -7,9 +6,8 @@ use sunstar::wire::client::{
 };
 
 use super::client::{Client, key_of, reply_of};
-use super::cluster::{Cluster, G1, G2, for_each_frame};
+use super::cluster::{Cluster, G1, G2, N1, for_each_frame};
 
-const ONE: NodeId = NodeId(1);
 const CONNECTION: ConnectionId = ConnectionId(7);
 const PUT: OperationKind = OperationKind::Put;
 const DELETE: OperationKind = OperationKind::Delete;
@@ -26,7 +24,7 @@ struct Setting {
 }
 
 impl Setting {
-    /// `older`: a node that keeps to the first version of the cluster.
+    /// Starts the node. If `older` names it, it stays at the first cluster version.
     fn new(seed: u64, older: Option<NodeId>) -> Self {
         let mut cluster = Cluster::new(1, 2, 256 << 10, seed);
         cluster.older.extend(older);
@@ -68,12 +66,10 @@ impl Setting {
         encode_open_session(self.requests, G1, &mut self.frames);
     }
 
-    /// Sends all frames at once: the outcome of each in the order they were sent, with what became of
-    /// each command.
+    /// Sends all queued frames at once. Returns each frame's outcome and command statuses, in the order of sending.
     fn outcomes(&mut self) -> Vec<(Outcome, Vec<Status>)> {
-        self.cluster.send(ONE, CONNECTION, std::mem::take(&mut self.frames));
+        self.cluster.send(N1, CONNECTION, std::mem::take(&mut self.frames));
         let mut outcomes = std::collections::BTreeMap::new();
-        let expected = self.requests;
         for _ in 0..200 {
             self.cluster.round();
             let bytes = self.cluster.replies.remove(&CONNECTION).unwrap_or_default();
@@ -83,13 +79,13 @@ impl Setting {
                 outcomes.insert(reply.request, (reply.outcome, statuses));
             });
         }
-        assert_eq!(outcomes.len() as u64, expected, "each frame is answered once");
+        assert_eq!(outcomes.len() as u64, self.requests, "each frame is answered once");
         self.requests = 0;
         outcomes.into_values().collect()
     }
 }
 
-/// What does not grow the state runs, whatever shares its frame.
+/// A command that does not grow the state runs, regardless of the other commands in its frame.
 #[test]
 fn without_memory_each_command_has_its_own_fate() {
     let mut setting = Setting::new(1, None);
@@ -97,7 +93,7 @@ fn without_memory_each_command_has_its_own_fate() {
     setting.cluster.await_led(2_000, 2);
     let [a, b, _] = setting.keys.clone();
     let new = key_of(&setting.cluster, G1, "new");
-    // The first one finds out that there is no more.
+    // The first write is deferred while the group finds out that no memory is left.
     setting.write(G1, &[(PUT, &new)]);
     assert_eq!(setting.outcomes(), [(Outcome::Ok, vec![Status::WindowExceeded])]);
     setting.write(G1, &[(PUT, &new), (DELETE, &a), (PUT, &b)]);
@@ -105,10 +101,10 @@ fn without_memory_each_command_has_its_own_fate() {
     assert_eq!(setting.outcomes(), [(Outcome::Ok, statuses)]);
 }
 
-/// By earlier rules a frame that takes memory is refused whole, deletes in it and all; the others beside it are served.
+/// In cluster version 1, a frame that needs memory is rejected whole, including its deletes. Other frames are served.
 #[test]
 fn without_memory_or_allowances_each_frame_has_its_own_fate() {
-    let mut setting = Setting::new(1, Some(ONE));
+    let mut setting = Setting::new(1, Some(N1));
     setting.cluster.restart_with_memory(1);
     setting.cluster.await_led(2_000, 2);
     let [a, b, c] = setting.keys.clone();
@@ -135,16 +131,16 @@ fn without_memory_or_allowances_each_frame_has_its_own_fate() {
 #[test]
 fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
     let mut setting = Setting::new(2, None);
-    setting.cluster.full.insert(ONE);
+    setting.cluster.full.insert(N1);
     let [a, b, _] = setting.keys.clone();
     for _ in 0..1_000 {
-        if setting.cluster.status(ONE).disk_full {
+        if setting.cluster.status(N1).disk_full {
             break;
         }
         setting.write(G1, &[(PUT, &a), (PUT, &b)]);
         setting.outcomes();
     }
-    assert!(setting.cluster.status(ONE).disk_full);
+    assert!(setting.cluster.status(N1).disk_full);
     setting.write(G1, &[(DELETE, &a), (PUT, &b)]);
     setting.sequence -= 2;
     setting.write(G1, &[(DELETE, &a)]);
@@ -158,7 +154,7 @@ fn without_room_on_the_disk_writes_are_refused_and_reads_are_not() {
     assert_eq!(outcomes[2], (Outcome::Ok, vec![Status::Ok; 2]));
 }
 
-/// A key of another group is a matter of its command alone.
+/// A key of another group fails only its own command.
 #[test]
 fn keys_of_another_group_are_answered_one_by_one() {
     let mut setting = Setting::new(3, None);

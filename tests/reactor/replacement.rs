@@ -1,4 +1,4 @@
-//! A node comes back with an empty disk.
+//! Tests the replacement of a node that restarts with an empty disk.
 
 use sunstar::base::{ClusterVersion, GroupId, Incarnation, NodeId};
 use sunstar::reactor::{GroupError, GroupMembers, GroupOperation};
@@ -8,14 +8,14 @@ use super::client::{Client, key_of};
 use super::cluster::{Cluster, G1, N1, N2, N3};
 
 const G0: GroupId = GroupId(0);
-/// Small: logs are given up and snapshots sent.
+/// A small segment size, so that logs are truncated and snapshots are sent.
 const SEGMENT_BYTES: usize = 128 << 10;
 
 fn three_nodes(seed: u64) -> Cluster {
     Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1)
 }
 
-/// Asks until the old incarnation is out for good.
+/// Retries the replacement of `node` until the group has committed the removal of its old incarnation.
 pub(crate) fn replace_in(cluster: &mut Cluster, group: GroupId, asked: NodeId, node: NodeId) {
     let incarnation = cluster.incarnation(node);
     cluster.run_until(5_000, |cluster| {
@@ -55,7 +55,7 @@ fn it_is_replaced_twice_and_each_time_becomes_a_voter_again() {
             client.append_times(&mut cluster, &key, 100, b"without");
             replace_second_node(&mut cluster);
             cluster.assert_replicas_agree();
-            // Its vote and its acknowledgements are needed now.
+            // Without node 1, the quorum depends on the replaced node.
             cluster.crash(N1);
             client.append_times(&mut cluster, &key, 100, b"needed!");
             cluster.start(N1);
@@ -78,7 +78,7 @@ fn it_makes_no_majority_with_who_never_had_what_it_lost() {
     cluster.wipe(N2);
     cluster.crash(N1);
     cluster.start_each([N2, N3]);
-    // Nobody should let it in: a bug of that kind must not be enough.
+    // No node should admit n2 here, but safety must not depend on that.
     let_in(&mut cluster, N2);
     cluster.assert_leaderless(2_000, G1, "there is no majority");
     cluster.start(N1);
@@ -140,7 +140,7 @@ fn await_three_voters(cluster: &mut Cluster) {
     }
 }
 
-/// Nobody goes on with the replacement, and the leaders may be others by the time that the old disk is back.
+/// The replacement is abandoned, and the leaders may have changed by the time the old disk returns.
 #[test]
 fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
     let steps: [(&[GroupId], usize); 5] =
@@ -185,7 +185,7 @@ fn a_group_that_a_replacement_has_missed_takes_the_new_disk_in() {
     await_three_voters(&mut cluster);
 }
 
-/// The leader knows how far the second disk has come. The first holds entries there that were never committed.
+/// The leader knows the second disk's match index. At that index, the first disk has entries that never committed.
 #[test]
 fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() {
     let mut cluster = at_the_newest_version(three_nodes(80));

@@ -1,5 +1,5 @@
-//! Disks that rot: whatever byte is wrong, it is found, and repaired from the other nodes or refused by
-//! name; never served, never taken for the end of the log.
+//! Tests disk corruption: every wrong byte is detected, and is repaired from peers or reported as an error. Corrupt
+//! data is never served or mistaken for the end of the log.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::disk::Disk;
 
 const GROUPS: u32 = 2;
 
-/// Two groups with something in them, and a follower of both that has stopped.
+/// Starts two groups with data, and stops a node that is a follower in both.
 fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, NodeId) {
     let mut cluster = Cluster::new(3, GROUPS, segment_bytes, 11);
     let groups = || (1..=GROUPS).map(GroupId);
@@ -24,7 +24,7 @@ fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, Nod
         client.append_times(&mut cluster, &key, writes, &[7; 300]);
     }
     cluster.run_until(3_000, |cluster| cluster.is_settled() && cluster.sleeps());
-    // Within a second it is said on the disk, too, that all of it is durable.
+    // Within a second, the log also records that all its batches are durable.
     cluster.run_rounds(1_000);
     let leads = |id: &NodeId| groups().any(|group| cluster.leader(group) == Some(*id));
     let node = cluster.ids().into_iter().find(|id| !leads(id)).expect("two groups, three nodes");
@@ -32,7 +32,7 @@ fn with_a_stopped_follower(segment_bytes: usize, writes: usize) -> (Cluster, Nod
     (cluster, node)
 }
 
-/// Starts the node, and waits until it is certain of everything, like the others.
+/// Starts the node, waits until no replica suspects data loss, compares the replicas, and stops the node again.
 fn heals(cluster: &mut Cluster, node: NodeId, what: &str) {
     println!("{what}");
     cluster.start(node);
@@ -41,14 +41,15 @@ fn heals(cluster: &mut Cluster, node: NodeId, what: &str) {
     cluster.crash(node);
 }
 
-/// What was found, so that equal losses are repaired once only.
+/// Describes the losses that recovery found, so that equal losses are repaired only once.
 fn losses(found: &Recovered) -> String {
     let groups = found.log.groups.iter();
     let groups: Vec<_> = groups.map(|(g, it)| (g, it.loss_kind(), it.entries.len())).collect();
     format!("{:?} {groups:?}", found.log.damage)
 }
 
-/// What came of damage, each in turn.
+/// The counts of recovery outcomes over many corruptions.
+#[derive(Default)]
 struct Tally<D> {
     repaired: usize,
     refused: usize,
@@ -58,11 +59,7 @@ struct Tally<D> {
 }
 
 impl<D> Tally<D> {
-    fn new() -> Self {
-        Self { repaired: 0, refused: 0, harmless: 0, classes: BTreeMap::new() }
-    }
-
-    /// `whole`: the losses without any damage; `what`: names this one.
+    /// Counts a recovery outcome. `whole` is the result of `losses` for the intact disk, and `what` names the damage.
     fn count(&mut self, found: Result<Recovered, LogError>, whole: &str, what: &str, damage: D) {
         match found {
             Err(_) => self.refused += 1,
@@ -83,7 +80,7 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     let (mut cluster, node) = with_a_stopped_follower(64 << 10, 4);
     let good: Disk = cluster.disk_mut(node).clone();
     let whole = losses(&cluster.found(node).expect("nothing is wrong"));
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     for (&segment, bytes) in &good.log.files {
         for at in 0..bytes.len() {
             cluster.disk_mut(node).segment_mut(segment)[at] ^= 0x10;
@@ -102,7 +99,7 @@ fn every_byte_of_a_small_log_is_repaired_or_refused() {
     }
 }
 
-/// A write that never arrived, or arrived at another place, of every block of a log in turn.
+/// Loses or misdirects the write of each log block in turn.
 #[test]
 fn every_lost_or_misdirected_write_is_repaired_or_refused() {
     let (mut cluster, node) = with_a_stopped_follower(64 << 10, 4);
@@ -114,7 +111,7 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
     }
     let content = |(segment, at): (SegmentId, usize)| &good.log.files[&segment][at..at + BLOCK];
     let written = |block: &&(SegmentId, usize)| content(**block).iter().any(|&byte| byte != 0);
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     for &meant in blocks.iter().filter(written) {
         for &arrived in &blocks {
             let disk = disk_after(&good, meant, arrived);
@@ -132,8 +129,8 @@ fn every_lost_or_misdirected_write_is_repaired_or_refused() {
     }
 }
 
-/// The disk after the write of the block `meant` went to `arrived`; to nowhere, if that is the same. What
-/// was written later to where it arrived is there all the same.
+/// Returns the disk after the write of block `meant` went to `arrived`, or was lost if the two are equal. A later
+/// write to `arrived` still takes effect.
 fn disk_after(good: &Disk, meant: (SegmentId, usize), arrived: (SegmentId, usize)) -> Disk {
     let mut disk = good.clone();
     let mut put = |(segment, at): (SegmentId, usize), bytes: &[u8]| {
@@ -161,7 +158,7 @@ fn a_damaged_snapshot_is_replaced_by_the_leaders() {
     }
 }
 
-/// Three nodes whose logs keep so many segments.
+/// Starts three nodes whose logs keep at most `segments` live segments.
 fn with_short_logs(segments: usize) -> Cluster {
     let mut cluster = Cluster::new(3, GROUPS, 64 << 10, 14);
     cluster.live_segments_max = segments;
@@ -170,7 +167,7 @@ fn with_short_logs(segments: usize) -> Cluster {
     cluster
 }
 
-/// What overwrites one key of a group with each call.
+/// Returns a closure that overwrites one key of `group` on each call.
 fn writer(cluster: &mut Cluster, group: GroupId) -> impl FnMut(&mut Cluster) + use<> {
     let mut client = Client::open(cluster, group.0.into(), group);
     let key = key_of(cluster, group, "k");
@@ -184,8 +181,7 @@ fn flip_snapshot(disk: &mut Disk) -> Option<Index> {
     Some(Index(*index))
 }
 
-/// Segments that a snapshot freed can still be read for a while. A replica that went by them would be lost when they
-/// are written over.
+/// Segments freed by a snapshot stay readable for a while. A replica must not rely on them, as they get overwritten.
 #[test]
 fn a_replica_that_lost_its_snapshot_comes_to_a_disk_that_is_enough() {
     let (node, group) = (NodeId(3), GroupId(1));
@@ -194,7 +190,7 @@ fn a_replica_that_lost_its_snapshot_comes_to_a_disk_that_is_enough() {
     while !cluster.disk(node).snapshots.contains_key(&group) {
         write(&mut cluster);
     }
-    // The log says that it begins later.
+    // Further writes record the log's new start.
     (0..3).for_each(|_| write(&mut cluster));
     cluster.crash(node);
     flip_snapshot(cluster.disk_mut(node));
@@ -214,7 +210,7 @@ fn copies_of_the_first_entries_do_not_make_up_for_a_lost_snapshot() {
     let (node, group) = (NodeId(3), GroupId(1));
     let mut cluster = with_short_logs(6);
     let [mut write_own, mut write] = [group, GroupId(2)].map(|it| writer(&mut cluster, it));
-    // A segment with little of the group, then one with much.
+    // The group gets few entries in one segment and many in the next.
     (0..16).for_each(|_| write(&mut cluster));
     (0..12).for_each(|_| write_own(&mut cluster));
     let mut seen = 0;
@@ -234,15 +230,13 @@ fn copies_of_the_first_entries_do_not_make_up_for_a_lost_snapshot() {
     assert!(seen > 0, "the copies never stood alone");
 }
 
-/// A follower that was sent a snapshot loses the batch that says so. It must not go on from the entries that
-/// it had before.
+/// A follower loses the log batch that records a received snapshot. It must not resume from its earlier entries.
 #[test]
 fn a_lost_restart_of_a_group_is_repaired() {
     let group = GroupId(1);
     let mut cluster = Cluster::new(3, 1, 64 << 10, 13);
-    // Not enough for what the follower is to miss, but for what it loses.
-    cluster.entries_memory_max = 64 << 10;
-    cluster.restart_all();
+    // The entry cache is too small for the entries that the follower will miss, but holds those that it will lose.
+    cluster.restart_with_entry_cache(64 << 10);
     cluster.run_until(1_000, |cluster| cluster.leader(group).is_some() && cluster.is_settled());
     let (_, node) = cluster.leader_and_follower(group);
     let (mut client, key) = Client::with_key(&mut cluster, group);
@@ -257,7 +251,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
     let has_snapshot = |cluster: &Cluster| cluster.brief(node)[0].snapshot_index > Index::ZERO;
     cluster.run_until(3_000, |cluster| has_snapshot(cluster) && cluster.is_settled_and_up());
     let mark = cluster.brief(node)[0].snapshot_index;
-    // As many as begin a segment, whose preamble says it once more.
+    // These writes start a new segment, whose preamble repeats the reset record.
     write(&mut cluster, 10);
     cluster.run_rounds(1_000);
     assert_eq!(cluster.brief(node)[0].snapshot_index, mark, "no other snapshot covers anything");
@@ -265,7 +259,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
 
     let (segment, at) = batch_with(cluster.disk_mut(node), "reset");
     assert_ne!(batch_with(cluster.disk_mut(node), "standing reset").0, segment);
-    // The header: what the batch held, nobody knows.
+    // The damage hits the header, so the batch's contents are unknown.
     cluster.disk_mut(node).segment_mut(segment)[at + 20] ^= 0x10;
     let found = cluster.found(node).expect("a batch among others");
     assert!(found.log.has_unknown_loss && found.log.groups[&group].entries.is_empty());
@@ -284,7 +278,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
     (segment, offset(batch))
 }
 
-/// The payloads of batches with copies: where they begin.
+/// Returns the payload positions of the batches that contain copied entries.
 fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
     let view = disk.log_view();
     let (start, upto) = (view.log_start(), view.durable_upto());
@@ -298,7 +292,7 @@ fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
 fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     let (one, busy) = (GroupId(1), GroupId(2));
     let mut cluster = Cluster::new(3, GROUPS, 64 << 10, 12);
-    // So little that it is written again: a snapshot would be more.
+    // The first group writes so little that copying its entries is cheaper than a snapshot.
     for (group, writes) in [(one, 1), (busy, 600)] {
         cluster.await_leader(1_000, group);
         let (mut client, key) = Client::with_key(&mut cluster, group);
@@ -326,7 +320,7 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
     assert!(lost > 0);
 }
 
-/// The successor doubts its votes until it has heard every voter, and the dead voter stayed until its successor voted.
+/// This guards against a deadlock: the successor would wait for every voter, and the dead voter for the successor's vote.
 #[test]
 fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
     let ([dead, asked, successor], mut cluster) =

@@ -1,4 +1,4 @@
-//! What three reactors do together.
+//! Tests basic replication, failover and log compaction on three reactors.
 
 use sunstar::base::{GroupId, NodeId};
 use sunstar::wire::client::{OperationKind, Outcome, Status};
@@ -55,12 +55,11 @@ fn a_key_of_another_group_is_refused_when_applied() {
 
 #[test]
 fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
-    let (mut cluster, mut client, _) = started(3, 5).with_client();
+    let (mut cluster, mut client, key) = started(3, 5).with_client();
     let leader = cluster.leader(G1).expect("started");
     cluster.held.extend(cluster.others(leader));
-    let key = key_of(&cluster, G1, "k");
     let connection = client.send_put(&mut cluster, leader, &key, b"v");
-    // Well within the election timeout, and long after the leader's own disk is done.
+    // The wait ends well within the election timeout, and long after the leader's own write is durable.
     assert!(Client::answer(&mut cluster, connection, 50).is_none(), "answered too early");
     cluster.held.clear();
     assert!(Client::answer(&mut cluster, connection, 100).is_some(), "answered once durable");
@@ -70,13 +69,11 @@ fn nothing_is_acknowledged_before_a_majority_has_it_on_disk() {
 fn a_lost_leader_is_replaced_and_comes_back() {
     let (mut cluster, mut client, key) = started(3, 6).with_client();
     client.append_times(&mut cluster, &key, 20, b"x");
-    let old = cluster.leader(G1).expect("started");
-    cluster.crash(old);
+    let old = cluster.crash_leader(G1);
     client.append_times(&mut cluster, &key, 20, b"y");
     assert_ne!(cluster.leader(G1), Some(old));
     cluster.start(old);
-    cluster.run_until(5_000, |cluster| cluster.is_up(old) && cluster.is_settled());
-    cluster.assert_replicas_agree();
+    cluster.assert_agree_once(5_000, |cluster| cluster.is_up(old) && cluster.is_settled());
     let expected = [[b'x'; 20], [b'y'; 20]].concat();
     assert_eq!(client.get(&mut cluster, &key), Some(expected));
 }
@@ -85,8 +82,7 @@ fn a_lost_leader_is_replaced_and_comes_back() {
 fn a_retry_after_a_leader_change_gets_the_first_result() {
     let (mut cluster, mut client, key) = started(3, 7).with_client();
     let first = client.write(&mut cluster, OperationKind::Increment, &key, &5_i64.to_le_bytes());
-    let old = cluster.leader(G1).expect("started");
-    cluster.crash(old);
+    cluster.crash_leader(G1);
     client.sequence -= 1;
     let again = client.write(&mut cluster, OperationKind::Increment, &key, &5_i64.to_le_bytes());
     assert_eq!(again, first);
@@ -122,7 +118,7 @@ fn a_node_that_comes_back_applies_a_little_in_each_turn() {
         cluster.is_settled()
     });
     cluster.assert_replicas_agree();
-    // A turn looks twice: before its log write is issued, and after what waited for nothing.
+    // A turn applies entries twice: before and after it issues its log write.
     assert!(most_in_a_turn <= 4, "{most_in_a_turn} entries of 600 KiB in one turn");
 }
 
@@ -141,18 +137,17 @@ fn segments_are_recycled_and_a_far_follower_gets_a_snapshot() {
     cluster.assert_converges(20_000);
     let snapshot = &cluster.status(far).groups[0].snapshot_index;
     assert!(snapshot.0 > 0, "it was caught up by a snapshot");
-    // And it can start from what it was sent.
+    // The follower can also restart from the snapshot that it received.
     cluster.restart(far);
     client.put(&mut cluster, "key-0", b"after");
     cluster.assert_converges(5_000);
 }
 
-/// A cluster in which a follower was away while 18 MiB were written, to so many keys: far more than
-/// memory holds of the entries. Also the leader and the follower.
+/// Lets a follower catch up on 18 MiB of writes to `keys` keys, far more than the entry cache holds. Returns the
+/// cluster, the leader and the follower.
 fn caught_up(seed: u64, keys: u32) -> (Cluster, NodeId, NodeId) {
     let mut cluster = started(1, seed);
-    cluster.entries_memory_max = 1 << 20;
-    cluster.restart_all();
+    cluster.restart_with_entry_cache(1 << 20);
     cluster.await_led(2_000, 1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let (leader, far) = cluster.leader_and_follower(G1);
@@ -194,8 +189,7 @@ fn a_state_that_is_far_less_than_its_entries_is_sent_instead() {
 #[test]
 fn entries_damaged_on_the_leaders_disk_are_never_sent() {
     let mut cluster = started(1, 13);
-    cluster.entries_memory_max = 1;
-    cluster.restart_all();
+    cluster.restart_with_entry_cache(1);
     cluster.await_led(2_000, 1);
     let mut client = Client::open(&mut cluster, 1, G1);
     let (leader, far) = cluster.leader_and_follower(G1);
@@ -215,8 +209,7 @@ fn rarely_written_groups_hold_no_segment_and_need_no_snapshots() {
     const GROUPS: u32 = 1_000;
     const RARE: u32 = 60;
     let mut cluster = Cluster::new(1, GROUPS, 4 << 20, 14);
-    cluster.entries_memory_max = 256 << 10;
-    cluster.restart_all();
+    cluster.restart_with_entry_cache(256 << 10);
 
     cluster.await_led(2_000, GROUPS);
     let rare: Vec<_> =
@@ -250,8 +243,7 @@ fn the_same_seed_gives_the_same_bytes() {
     let trace = |seed| {
         let (mut cluster, mut client, key) = started(3, seed).with_client();
         client.append_times(&mut cluster, &key, 10, b"x");
-        let leader = cluster.leader(G1).expect("started");
-        cluster.crash(leader);
+        cluster.crash_leader(G1);
         client.write(&mut cluster, OperationKind::Append, &key, b"y");
         cluster.trace
     };

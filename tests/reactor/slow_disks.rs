@@ -1,26 +1,25 @@
 //! Disks whose log writes hang, or take longer than the election timeout.
 
-use sunstar::base::{ConnectionId, GroupId, Micros, NodeId};
+use sunstar::base::{ConnectionId, Micros, NodeId};
 use sunstar::placement::META;
 use sunstar::wire::client::Outcome;
 
 use super::client::Client;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, G1};
 
-const GROUP: GroupId = GroupId(1);
 const LEADER: NodeId = NodeId(1);
 const FOLLOWER: NodeId = NodeId(3);
 
 fn started(lanes: u16) -> (Cluster, Client) {
     let mut cluster = Cluster::with_lanes(lanes, 4 << 20);
     cluster.run_rounds(300);
-    cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
-    let mut client = Client::open(&mut cluster, 1, GROUP);
+    cluster.run_until(2_000, |it| it.leader(G1) == Some(LEADER) && it.is_settled());
+    let mut client = Client::open(&mut cluster, 1, G1);
     client.put(&mut cluster, "key", b"value");
     (cluster, client)
 }
 
-/// Sends the first leader a write in each of so many rounds. Returns the connection of the last.
+/// Sends the first leader one write per round, and returns the connection of the last write.
 fn send_writes(cluster: &mut Cluster, client: &mut Client, rounds: usize) -> ConnectionId {
     let mut connection = ConnectionId(0);
     for _ in 0..rounds {
@@ -40,12 +39,11 @@ fn a_leader_whose_disk_hangs_hands_over_and_leads_again_once_it_answers() {
         assert_eq!(outcome, Some(Outcome::NotLeader), "{lanes} lanes");
         for _ in 0..10 {
             cluster.run_rounds(100);
-            assert!(![GROUP, META].map(|it| cluster.leader(it)).contains(&Some(LEADER)));
+            assert!(![G1, META].map(|it| cluster.leader(it)).contains(&Some(LEADER)));
             client.put(&mut cluster, "key", b"later");
         }
         cluster.held.clear();
-        cluster.run_until(2_000, |it| it.leader(GROUP) == Some(LEADER) && it.is_settled());
-        cluster.assert_replicas_agree();
+        cluster.assert_agree_once(2_000, |it| it.leader(G1) == Some(LEADER) && it.is_settled());
     }
 }
 

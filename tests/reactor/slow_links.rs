@@ -50,7 +50,7 @@ fn snapshots_cross_once_and_let_heartbeats_pass() {
             let key = key_of(&cluster, client.group, &format!("k{at}"));
             client.put(&mut cluster, &key, &vec![7; VALUE_BYTES]);
         }
-        // The leader now needs the far node's answers to stay in office.
+        // The leader now needs the lagging node's responses to keep its quorum.
         cluster.start(FAR);
         cluster.crash(NodeId(2));
         slow_down(&mut cluster);

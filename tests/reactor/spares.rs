@@ -1,4 +1,4 @@
-//! Three nodes hold all keys, and two spares are lost. They were the majority of an idle group.
+//! Tests the loss of two spare nodes that were the majority of an idle group, while three other nodes hold all keys.
 
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
 use sunstar::reactor::{GroupError, GroupOperation, Input, PlacementOperation, Reactor};

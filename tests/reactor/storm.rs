@@ -1,7 +1,7 @@
-//! Storms: seeded faults of every kind at once, then calm; what was promised is checked throughout.
+//! Runs reactors under seeded faults of every kind, then without faults, and checks the guarantees throughout.
 //!
-//! Disks rot, too, one at a time: what is damaged is found when the node starts, and no other disk is lost
-//! or damaged until the other nodes have made up for it (the *fault atlas*).
+//! Disks are corrupted too, one at a time. A node detects the damage when it starts, and no other disk is lost or
+//! damaged until the peers have repaired it (the *fault atlas*).
 //!
 //! Safety, at every moment: at most one leader per group and term; an acknowledged append is in the
 //! value exactly once, at the length its answer gave; a read sees every append acknowledged before
@@ -27,22 +27,23 @@ const GROUPS: u32 = 2;
 const CLIENTS: u64 = 6;
 const STORM_ROUNDS: usize = 3_000;
 const CALM_ROUNDS: usize = 20_000;
-/// Rounds after which a client asks again, elsewhere.
+/// The number of rounds after which a client retries at a random node.
 const PATIENCE: usize = 150;
-/// Small, so that storms reach recycled segments and snapshots.
+/// A small segment size, so that runs recycle segments and take snapshots.
 const SEGMENT_BYTES: usize = 128 << 10;
 
 /// A client with one command outstanding at a time: appends its own records to a shared key, and
 /// reads it back.
+#[derive(Default)]
 struct Client {
     number: u64,
     group: GroupId,
     key: String,
     session: SessionId,
-    /// The command outstanding; appends are numbered by it.
+    /// The sequence number of the pending command, which also numbers the appended records.
     sequence: u64,
     doing: Doing,
-    /// Where the last attempt went and when.
+    /// The connection and (next field) the round of the last attempt.
     connection: ConnectionId,
     asked: usize,
     connections: u64,
@@ -50,14 +51,16 @@ struct Client {
     acknowledged: Vec<(String, usize)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Doing {
+    #[default]
     Opening,
     Appending,
-    /// With the length that the key had, as far as anyone was told, when the read began.
+    /// A read, with the key's largest acknowledged length at the time when the read began.
     Reading(usize),
 }
 
+#[derive(Default)]
 struct Storm {
     cluster: Cluster,
     random: fastrand::Rng,
@@ -68,26 +71,26 @@ struct Storm {
     lengths: BTreeMap<String, usize>,
     crashes: usize,
     reads: usize,
-    /// Entries that were read back from a log, in how many pieces.
+    /// The number of disk reads of log entries.
     log_reads: u64,
-    /// Who lost its disk, and is not let in everywhere yet.
+    /// The node that has lost its disk and is not yet admitted by all peers.
     wiped: Option<NodeId>,
     replacements: usize,
-    /// Whose disk is damaged, or has forgotten everything, and would show it if it started now.
+    /// The node whose disk is damaged or erased, so that a restart would detect data loss.
     rotten: Option<NodeId>,
     rot: Rot,
-    /// How often a disk forgot everything, its name excepted.
+    /// The number of disks that were erased but kept their incarnation.
     forgotten: usize,
 }
 
-/// How often bits were flipped, by what came of it.
+/// The numbers of bit flips, by outcome.
 #[derive(Clone, Copy, Default)]
 struct Rot {
-    /// Nothing was lost by it.
+    /// The flips that lost no data.
     harmless: usize,
-    /// It was found; the node started, and doubted something until it was repaired.
+    /// The flips that were detected at startup and then repaired.
     repaired: usize,
-    /// The log was refused, and its node replaced.
+    /// The flips that made recovery reject the log, so that the node was replaced.
     refused: usize,
 }
 
@@ -100,38 +103,15 @@ impl Storm {
             cluster.set_limits(sunstar::kv::Limits { time_slice_work: 150, ..Default::default() });
         }
         cluster.live_segments_max = 3;
-        // So few that most followers that were away need what left memory.
-        cluster.entries_memory_max = 2 << 10;
-        cluster.restart_all();
-        let client = |(number, group)| Client {
-            number,
-            group,
-            key: key_of(&cluster, group, "storm"),
-            session: SessionId(0),
-            sequence: 0,
-            doing: Doing::Opening,
-            connection: ConnectionId(0),
-            asked: 0,
-            connections: 0,
-            acknowledged: Vec::new(),
+        // The entry cache is so small that most returning followers need entries from the disk.
+        cluster.restart_with_entry_cache(2 << 10);
+        let client = |(number, group)| {
+            let key = key_of(&cluster, group, "storm");
+            Client { number, group, key, ..Client::default() }
         };
         let clients = (0..CLIENTS).zip((1..=GROUPS).map(GroupId).cycle()).map(client).collect();
-        Self {
-            cluster,
-            random: fastrand::Rng::with_seed(!seed),
-            clients,
-            round: PATIENCE,
-            leaders: BTreeMap::new(),
-            lengths: BTreeMap::new(),
-            crashes: 0,
-            reads: 0,
-            log_reads: 0,
-            wiped: None,
-            replacements: 0,
-            rotten: None,
-            rot: Rot::default(),
-            forgotten: 0,
-        }
+        let random = fastrand::Rng::with_seed(!seed);
+        Self { cluster, random, clients, round: PATIENCE, ..Self::default() }
     }
 
     fn run(&mut self) {
@@ -198,7 +178,7 @@ impl Storm {
         }
     }
 
-    /// Whether the other nodes have made up for what one had lost.
+    /// Clears `rotten` once the peers have repaired the damaged node.
     fn look_at_rotten(&mut self) {
         let Some(id) = self.rotten.filter(|_| self.round.is_multiple_of(20)) else { return };
         let certain = |cluster: &Cluster| cluster.brief(id).iter().all(|g| g.doubt.is_none());
@@ -209,7 +189,7 @@ impl Storm {
         }
     }
 
-    /// Whether the others can do without what this node knows, and will not wait for each other.
+    /// Returns whether the other nodes can recover without the data of node `id`.
     fn may_lose(&self, id: NodeId) -> bool {
         let mut others = (1..=NODES).map(NodeId).filter(|&other| other != id);
         self.wiped.is_none()
@@ -222,7 +202,7 @@ impl Storm {
         self.wiped = Some(id);
     }
 
-    /// An administrator takes the replacement of a node that lost its disk a step further.
+    /// Advances the replacement of a node that lost its disk by one step, as an administrator would.
     fn replace(&mut self, node: NodeId) {
         let incarnation = self.cluster.incarnation(node);
         for group in (0..=GROUPS).map(GroupId) {
@@ -239,9 +219,9 @@ impl Storm {
         if members.len() <= GROUPS as usize {
             return;
         }
-        // Who is down hears of it when it is up: in whatever order.
+        // Nodes that are down admit the new disk on a later call, in any order.
         let_in(&mut self.cluster, node);
-        // Until it votes no other may be lost.
+        // No other disk may be lost until the replaced node votes again.
         let votes = |members: &GroupMembers| members.voters.contains(&node);
         if !self.cluster.is_refused(node) && members.iter().all(votes) {
             self.replacements += 1;
@@ -249,7 +229,7 @@ impl Storm {
         }
     }
 
-    /// Now and then: crashes, restarts, cuts, worse or better weather.
+    /// Occasionally crashes or restarts a node, cuts a link, fills a disk, or changes the fault rates.
     fn do_harm(&mut self) {
         let random = &mut self.random;
         let id = NodeId(random.u64(1..=NODES));
@@ -262,13 +242,10 @@ impl Storm {
                 self.lose_disk(id, loss);
             }
             50..60 if self.wiped.is_some() => self.replace(self.wiped.expect("just asked")),
-            // It stops later, or is cut short.
+            // The node may crash after the handover or in the middle of it.
             38..40 if self.cluster.is_up(id) => self.cluster.hand_over(id),
             4..20 if !self.cluster.is_up(id) => self.start(id),
-            20..24 => {
-                let other = NodeId(random.u64(1..=NODES));
-                self.cluster.cuts.insert((id, other));
-            }
+            20..24 => _ = self.cluster.cuts.insert((id, NodeId(random.u64(1..=NODES)))),
             24..34 => self.cluster.cuts.clear(),
             40..46 => _ = self.cluster.full.insert(id),
             46..50 => self.cluster.full.clear(),
@@ -283,7 +260,7 @@ impl Storm {
         }
     }
 
-    /// Perhaps the disk is lost with the process.
+    /// Replaces or erases a crashed node's disk, depending on the random number `loss`.
     fn lose_disk(&mut self, id: NodeId, loss: u32) {
         if loss == 0 && self.may_lose(id) {
             self.wipe(id);
@@ -302,7 +279,7 @@ impl Storm {
         self.cluster.start_stopped();
     }
 
-    /// Takes a client's answer, or asks again when its patience is at an end.
+    /// Handles a client's reply, or retries its command after the timeout.
     fn drive(&mut self, i: usize) {
         let connection = self.clients[i].connection;
         if let Some(bytes) = self.cluster.replies.remove(&connection) {
@@ -310,7 +287,7 @@ impl Storm {
             if reply.outcome == Outcome::Ok {
                 self.take_answer(i, &reply);
             } else {
-                // Refused: it did not happen on this attempt. Asked again elsewhere, soon.
+                // A rejected attempt had no effect, so the client soon retries at a random node.
                 self.clients[i].asked = self.round.saturating_sub(PATIENCE - 5);
                 self.clients[i].connection = ConnectionId(0);
             }
@@ -353,29 +330,26 @@ impl Storm {
         let node = NodeId(self.random.u64(1..=NODES));
         let client = &mut self.clients[i];
         if let Doing::Reading(_) = client.doing {
-            // An attempt anew: it must see what is known by now.
+            // A retried read must see all writes acknowledged by now.
             client.doing = Doing::Reading(self.lengths[&client.key]);
         }
         client.asked = self.round;
         client.connections += 1;
         client.connection = ConnectionId(client.number * 1_000_000 + client.connections);
-        let bytes = client.frame();
-        self.cluster.send(node, client.connection, bytes);
+        self.cluster.send(node, client.connection, client.frame());
     }
 
     fn check_leaders(&mut self) {
-        for id in self.cluster.ids() {
-            for group in self.cluster.brief(id) {
-                if group.role == "leader" {
-                    let place = (group.group, group.term);
-                    let known = *self.leaders.entry(place).or_insert(id);
-                    assert_eq!(known, id, "two leaders of {place:?}");
-                }
+        for (id, group) in self.cluster.groups() {
+            if group.role == "leader" {
+                let place = (group.group, group.term);
+                let known = *self.leaders.entry(place).or_insert(id);
+                assert_eq!(known, id, "two leaders of {place:?}");
             }
         }
     }
 
-    /// Every acknowledged record is in its key's value, once, where its answer said.
+    /// Checks that every acknowledged record is in its key's value exactly once, at the offset that its reply gave.
     fn check_values(&mut self) {
         self.cluster.assert_converges(CALM_ROUNDS);
         for id in self.cluster.ids() {
@@ -417,7 +391,7 @@ impl Client {
     }
 }
 
-/// A replica lost its snapshot, and went by entries in segments that the snapshot had freed.
+/// In this seed, a replica loses its snapshot while the segments that the snapshot freed are still readable.
 #[test]
 fn a_lost_snapshot_and_a_later_lost_disk_leave_a_majority() {
     Storm::new(17_983_027_390_004).run();

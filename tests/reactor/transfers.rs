@@ -8,12 +8,12 @@ use super::cluster::{Cluster, G1};
 const SEGMENT_BYTES: usize = 8 << 20;
 const KEYS: u64 = 24;
 const VALUE_BYTES: usize = 200 << 10;
-/// About what the state takes in a snapshot.
+/// The approximate size of the state's snapshot.
 const STATE_BYTES: u64 = KEYS * VALUE_BYTES as u64;
-/// Rounds in which nobody misses the leader.
+/// A number of rounds that is too short to trigger an election.
 const SHORT: usize = 20;
 
-/// A group whose follower lacks more than its leader remembers.
+/// A group whose follower needs entries that its leader has compacted.
 struct Scene {
     cluster: Cluster,
     leader: NodeId,
@@ -21,7 +21,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// `far` has just been started.
+    /// Builds the group and restarts the lagging follower `far`.
     fn new(seed: u64) -> Self {
         let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed).once_led(1);
         let mut client = Client::open(&mut cluster, 1, G1);
@@ -74,7 +74,7 @@ fn a_transfer_goes_on_where_its_link_was_reset() {
         scene.cluster.reset_link(scene.leader, scene.far);
     }
     let sent = scene.finish();
-    // Three times a window, besides the whole.
+    // Each of the three resets resends at most one window, in addition to the whole snapshot.
     assert!(sent < STATE_BYTES * 2, "{sent} of {STATE_BYTES}");
 }
 

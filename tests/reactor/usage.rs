@@ -1,4 +1,4 @@
-//! What a core measures of its groups' bytes and commands.
+//! Tests a core's usage statistics for the bytes and commands of its groups.
 
 use sunstar::base::Slot;
 use sunstar::kv::Limits;
@@ -10,9 +10,8 @@ use super::redis_databases::with_keys;
 
 #[test]
 fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
-    let mut door = Door::new(3, true);
+    let (mut door, client) = Door::new(3, true).with_client();
     door.cluster.set_limits(Limits { time_slice_work: 20_000, ..Limits::STANDARD });
-    let client = door.connect(1);
     assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
     let leader = door.cluster.leader(G1).expect("it has answered");
     let bytes = |door: &mut Door| {
@@ -23,7 +22,7 @@ fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
     };
     let mut sizes = vec![bytes(&mut door)];
     let script = r#"EVAL "for i = 1, 1e6 do end redis.call('append', KEYS[1], string.rep('x', 10000))" 1 $a"#;
-    // Each script takes longer than the next one takes to come.
+    // The scripts arrive faster than they finish.
     for number in 2..12 {
         let client = door.connect(number);
         door.ask_and_pass(client, &with_keys(&door, script), 37);

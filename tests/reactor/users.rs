@@ -64,9 +64,8 @@ fn storm(seed: u64) -> usize {
             for (ticket, answer) in answers(&mut cluster) {
                 if answer.is_ok() { &mut done } else { &mut refused }.push(ticket);
             }
-            for (id, (table, _)) in
-                cluster.users.iter().filter(|(_, it)| it.1 == Freshness::Current)
-            {
+            let current = cluster.users.iter().filter(|(_, it)| it.1 == Freshness::Current);
+            for (id, (table, _)) in current {
                 let has_all = done.iter().all(|it| table.bytes.contains(it));
                 assert!(has_all, "seed {seed}: {id} lacks one of {done:?}");
             }
@@ -75,10 +74,8 @@ fn storm(seed: u64) -> usize {
     cluster.restart_all();
     cluster.run_until(5_000, all_agree);
     let table = &cluster.users[&NodeId(1)].0.bytes;
-    assert!(
-        !refused.iter().any(|it| table.contains(it)),
-        "seed {seed}: one of {refused:?} has happened"
-    );
+    let none_applied = !refused.iter().any(|it| table.contains(it));
+    assert!(none_applied, "seed {seed}: one of {refused:?} has happened");
     done.len()
 }
 

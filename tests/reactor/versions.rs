@@ -1,4 +1,4 @@
-//! Clusters whose nodes are given a newer program one after the other, and perhaps the older one again.
+//! Tests rolling upgrades and rollbacks of a cluster's nodes.
 
 use sunstar::base::{ClusterVersion, CoreId, GroupId, NodeId};
 use sunstar::reactor::{Effects, GroupRefusal, Input, PlacementOperation, Recovered};
@@ -9,7 +9,7 @@ use super::cluster::{Cluster, G1};
 
 const ROUNDS: usize = 5_000;
 
-/// Of all groups on all nodes.
+/// Returns the distinct cluster versions of all groups on all nodes.
 fn versions(cluster: &Cluster) -> Vec<u8> {
     let mut versions: Vec<u8> = cluster.groups().iter().map(|(_, status)| status.version).collect();
     versions.sort_unstable();
@@ -21,7 +21,7 @@ fn await_version(cluster: &mut Cluster, version: ClusterVersion) {
     cluster.run_until(ROUNDS, |cluster| versions(cluster) == [version.0] && cluster.is_settled());
 }
 
-/// Starts a node anew: as an older program, or as this one.
+/// Restarts a node as the older or the current release.
 fn exchange(cluster: &mut Cluster, id: NodeId, is_older: bool) {
     cluster.crash(id);
     if is_older {
@@ -46,14 +46,14 @@ fn a_new_cluster_goes_by_the_newest_version_at_once() {
         let mut cluster = Cluster::new(nodes, 2, 1 << 20, 1);
         cluster.run_until(1_000, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
         cluster.assert_converges(ROUNDS);
-        // It is in the logs, and in the snapshots that take their place.
+        // The version is stored in the logs, and in the snapshots that replace them.
         cluster.restart_all();
         cluster.await_led(ROUNDS, 1);
         assert_eq!(versions(&cluster), [ClusterVersion::NEWEST.0]);
     }
 }
 
-/// Every node is exchanged under writes; the first one goes back once before the last one comes.
+/// Every node is upgraded under writes, and the first is rolled back once before the last is upgraded.
 #[test]
 fn a_version_waits_for_the_last_node() {
     let (mut cluster, mut client, key) = started_by_an_older_program(2).with_client();
@@ -89,7 +89,7 @@ fn a_node_that_is_down_is_waited_for() {
     cluster.assert_replicas_agree();
 }
 
-/// Has all even slots change hands six times, faster than they can move. Returns the first refusal.
+/// Reassigns all even slots six times, faster than they can move. Returns the first rejection.
 fn scatter(cluster: &mut Cluster) -> Option<GroupRefusal> {
     let slots: Vec<(u16, u16)> = (0..16_384).step_by(2).map(|slot| (slot, slot)).collect();
     [2, 1, 2, 1, 2, 1].into_iter().find_map(|to| {
@@ -102,10 +102,9 @@ fn await_newest_map(cluster: &mut Cluster) {
     cluster.run_rounds(100);
     let map = cluster.map_of(NodeId(1));
     let owned = [G1, GroupId(2)].map(|group| (group, map.owned_slots(group)));
-    cluster.run_until(4 * ROUNDS, |cluster| {
+    cluster.settle_when(4 * ROUNDS, |cluster| {
         let reactor = cluster.reactor(NodeId(1));
         owned.iter().all(|(group, slots)| reactor.served_slots(*group) == Some(slots))
-            && cluster.is_settled()
     });
     cluster.assert_replicas_agree();
 }
@@ -143,7 +142,7 @@ fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_mo
     await_newest_map(&mut cluster);
 }
 
-/// No other node writes to such a core, and no entry raises a version that a snapshot has.
+/// No peer sends to a core without replicas, and no log entry repeats a version that a snapshot already has.
 #[test]
 fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbour() {
     let (node, informed, idle) = (NodeId(1), CoreId(1), CoreId(2));

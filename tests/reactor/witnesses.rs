@@ -1,12 +1,10 @@
-//! Reads are confirmed by a majority, which need not be everybody.
+//! Tests that a leader asks only a majority to confirm its reads.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::NodeId;
 use sunstar::wire::client::Outcome;
 
 use super::client::Client;
-use super::cluster::Cluster;
-
-const GROUP: GroupId = GroupId(1);
+use super::cluster::{Cluster, G1};
 
 struct Reader {
     cluster: Cluster,
@@ -19,10 +17,10 @@ impl Reader {
     fn new(seed: u64) -> Self {
         let mut cluster = Cluster::new(3, 1, 1 << 20, seed);
         cluster.run_until(4_000, |cluster| cluster.sleeps());
-        let (mut client, key) = Client::with_key(&mut cluster, GROUP);
+        let (mut client, key) = Client::with_key(&mut cluster, G1);
         client.put(&mut cluster, &key, b"v");
         cluster.run_until(4_000, |cluster| cluster.sleeps());
-        let leader = cluster.leader(GROUP).expect("settled");
+        let leader = cluster.leader(G1).expect("settled");
         Self { cluster, client, leader, key }
     }
 

@@ -1,14 +1,11 @@
-//! Clusters in which most pairs of nodes share nothing.
+//! Tests large clusters, in which most pairs of nodes share no group.
 
 use sunstar::sim::{ClusterSpec, NodeCosts, measure_costs};
 
 fn ordinary_node(nodes: u16, full_mesh_nodes_max: usize) -> NodeCosts {
     let cores = vec![2; nodes.into()];
-    measure_costs(
-        1,
-        ClusterSpec { cores, full_mesh_nodes_max, ..ClusterSpec::small(1, nodes.into()) },
-        &|| 0,
-    )[0]
+    let spec = ClusterSpec { cores, full_mesh_nodes_max, ..ClusterSpec::small(1, nodes.into()) };
+    measure_costs(1, spec, &|| 0)[0]
 }
 
 #[test]
@@ -16,7 +13,7 @@ fn strangers_cost_an_idle_node_no_messages_or_sockets() {
     let (small, large) = (ordinary_node(12, 11), ordinary_node(24, 11));
     // Four neighbours and three hubs get five pings and five pongs a second.
     assert_eq!((small.idle_messages, large.idle_messages), (70, 70));
-    // Each way: the detector, and at most one link for each of the two cores.
+    // Each direction has one socket for the failure detector, and at most one for each of the two cores.
     assert!(large.idle_sockets <= 7 * 2 * 3, "{large:?}");
 }
 

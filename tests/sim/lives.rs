@@ -1,6 +1,8 @@
-//! Two clusters on one pool of addresses go through what operators do over the years.
+//! Simulates years of operator actions on two clusters that share a pool of addresses.
 
-use sunstar::sim::{RunMonitor, RunOptions, run};
+use sunstar::sim::RunOptions;
+
+use crate::runs::run_passing;
 
 #[test]
 fn no_history_of_a_cluster_loses_a_write_or_stops_it() {
@@ -8,8 +10,7 @@ fn no_history_of_a_cluster_loses_a_write_or_stops_it() {
     let mut missing =
         vec!["revive", "revive-wiped", "wipe", "roll-back", "lose-tail", "lose-spares", "rebuild"];
     let found = (0..12).any(|seed| {
-        let report = run(seed, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
-        assert_eq!(report.failure, None, "seed {seed}");
+        let report = run_passing(seed, &limits);
         missing.retain(|&event| !report.faults.contains_key(event));
         missing.is_empty()
     });

@@ -1,4 +1,4 @@
-//! Whole worlds: that what ships works in them, and that faults happen and matter.
+//! Tests the simulator: the production code works in it, and its faults occur and have an effect.
 
 mod large;
 mod lives;
@@ -16,7 +16,7 @@ use sunstar::raft::Lease;
 use sunstar::sim::{ClientEvent, ClusterSpec, Fault, FaultCounts, World};
 use sunstar_testbed::extent;
 
-/// A world with one client in it that does one thing after the other.
+/// A simulated cluster with one client.
 struct Trial {
     world: World,
     core: Core,
@@ -34,7 +34,7 @@ impl Trial {
         Self { world, core, tickets: 0, outstanding: BTreeSet::new(), applied: BTreeMap::new() }
     }
 
-    /// Until `done`, at most so long.
+    /// Runs for at most `span` until `done` returns true, and returns whether it did.
     fn run_until(&mut self, span: Micros, mut done: impl FnMut(&Self) -> bool) -> bool {
         let end = self.world.now() + span;
         while self.world.now() < end {
@@ -97,7 +97,7 @@ impl Trial {
         self.tickets
     }
 
-    /// One command; whether it was applied in time.
+    /// Submits one command, and returns whether it was applied within 30 seconds.
     fn command(&mut self, command: Command<'_>) -> bool {
         let ticket = self.begin(command);
         self.run_until(Micros::from_secs(30), |trial| trial.applied.contains_key(&ticket))
@@ -117,8 +117,7 @@ impl Trial {
 #[test]
 fn a_cluster_starts_and_serves() {
     for (nodes, cores, groups) in [(3, 1, 2), (3, 3, 4), (5, 2, 3), (1, 1, 1)] {
-        let mut shape = ClusterSpec::small(nodes, groups);
-        shape.cores = vec![cores; nodes];
+        let shape = ClusterSpec { cores: vec![cores; nodes], ..ClusterSpec::small(nodes, groups) };
         let mut trial = Trial::new(7, shape);
         for i in 0..20 {
             trial.append(&format!("key{}", i % 5));
@@ -149,7 +148,7 @@ fn hours_of_silence_cost_little() {
     assert_eq!(trial.get("key"), b"x");
 }
 
-/// A run that fails tells how it came to that, if it was asked to.
+/// Prints the trace of a failed run, if tracing was enabled.
 impl Drop for Trial {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -215,7 +214,7 @@ fn connections_that_break_are_made_again() {
     assert!(trial.world.fault_totals().get(Fault::Break) >= 40);
 }
 
-/// A storm of all that a seed chooses, or of one kind, then calm. Returns faults and the hash.
+/// Runs the faults in `only` (the seed's choice if empty), then heals them. Returns the fault counts and the trace hash.
 fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut shape =
@@ -254,7 +253,7 @@ fn storm(seed: u64, only: &[Fault]) -> (FaultCounts, u64) {
     (trial.world.fault_totals(), trial.world.trace_hash())
 }
 
-/// `SUNSTAR_SIM_SEEDS=A..B` chooses others; with `SUNSTAR_SIM_TRACE` a seed that fails is told.
+/// `SUNSTAR_SIM_SEEDS=A..B` selects other seeds. `SUNSTAR_SIM_TRACE` prints the trace of a failing seed.
 #[test]
 fn storms_break_no_promise() {
     let seeds = std::env::var("SUNSTAR_SIM_SEEDS").unwrap_or(extent("1..5", "1..17").to_owned());
@@ -273,7 +272,7 @@ fn storms_break_no_promise() {
     }
 }
 
-/// What is not durable is lost with the power, names included, and nothing that was acknowledged is.
+/// A power loss discards unsynced data and file names, but no acknowledged write.
 #[test]
 fn power_losses_tear_writes_and_take_names() {
     let storms = (1..6).map(|seed| storm(seed, &[Fault::PowerLoss, Fault::DiskHeld]).0);

@@ -1,21 +1,23 @@
-//! Whole runs, as `sunstar-sim` makes them.
+//! Tests complete simulator runs, as `sunstar-sim` performs them.
 
 use std::collections::BTreeMap;
 
 use sunstar::sim::{Report, RunMonitor, RunOptions, has_gateways, run};
 use sunstar_testbed::extent;
 
-fn run_once(seed: u64) -> Report {
-    run(seed, &RunOptions::default(), &mut RunMonitor { trace: false, on_update: &mut |_| {} })
+/// Runs a seed and asserts that the simulator found no failure.
+pub(super) fn run_passing(seed: u64, options: &RunOptions) -> Report {
+    let report = run(seed, options, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
+    assert_eq!(report.failure, None, "seed {seed}, {options:?}");
+    report
 }
 
 #[test]
 fn runs_pass_and_are_the_same_each_time() {
     for seed in 0..extent(1, 3) {
-        let report = run_once(seed);
-        assert_eq!(report.failure, None, "seed {seed}");
+        let report = run_passing(seed, &RunOptions::default());
         assert!(report.commands.applied > 50, "seed {seed}: {:?}", report.commands);
-        assert_eq!(run_once(seed), report, "seed {seed}");
+        assert_eq!(run_passing(seed, &RunOptions::default()), report, "seed {seed}");
     }
 }
 
@@ -35,8 +37,7 @@ fn redis_clients_meet_all_that_is_checked() {
         "woken",
     ];
     let found = (0..30).filter(|&seed| has_gateways(seed)).any(|seed| {
-        let report = run_once(seed);
-        assert_eq!(report.failure, None, "seed {seed}");
+        let report = run_passing(seed, &RunOptions::default());
         missing.retain(|&event| !report.redis.contains_key(event));
         missing.is_empty()
     });
@@ -58,8 +59,7 @@ fn service_goes_on_while_a_fault_lasts() {
     ];
     for (kind, fault) in kinds.into_iter().step_by(extent(6, 1)) {
         let limits = RunOptions { siege: Some(kind), ..RunOptions::default() };
-        let report = run(1, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
-        assert_eq!(report.failure, None, "{kind:?}");
+        let report = run_passing(1, &limits);
         assert!(report.faults.contains_key(fault) && report.slots_moved > 10, "{report:?}");
         assert!(kind != Laggard || report.map_changes > 200, "{report:?}");
     }
@@ -73,8 +73,7 @@ fn the_shard_map_changes_under_faults_and_every_slot_gets_where_it_belongs() {
     let wanted = ["move", "join", "leave", "add-node", "drain", "crash", "partition", "transfer"];
     // Which faults a seed meets changes with the timing of every message.
     let found = (0..times + 2).any(|seed| {
-        let report = run(seed, &limits, &mut RunMonitor { trace: false, on_update: &mut |_| {} });
-        assert_eq!(report.failure, None, "seed {seed}");
+        let report = run_passing(seed, &limits);
         assert!(report.map_changes >= 40 && report.slots_moved > 1_000, "{report:?}");
         for (fault, count) in report.faults {
             *happened.entry(fault).or_insert(0) += count;

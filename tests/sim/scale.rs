@@ -1,4 +1,4 @@
-//! Counts what moves, repairs and restarts cost on links, disks and cores that have a speed.
+//! Measures the cost of moves, repairs and restarts on links, disks and cores with limited speed.
 
 use sunstar::base::{Micros, NodeId};
 use sunstar::sim::{ClusterSpec, PhaseCosts, ScaleRun};
@@ -32,10 +32,8 @@ fn ten_times_the_groups_cost_a_node_at_most_twelve_times_as_much() {
     };
     let [small, large] = [few, many].map(|(nodes, cores)| life(nodes, cores, keys));
     for ((phase, small), (_, large)) in small.into_iter().zip(large) {
-        assert!(
-            large.peak_node_messages <= 12 * small.peak_node_messages,
-            "{phase}: {small:?}, {large:?}"
-        );
+        let is_in_proportion = large.peak_node_messages <= 12 * small.peak_node_messages;
+        assert!(is_in_proportion, "{phase}: {small:?}, {large:?}");
         assert!(large.sockets <= 12 * small.sockets, "{phase}: {small:?}, {large:?}");
     }
     for (_, spread) in [small[0], large[0]] {

@@ -2,7 +2,7 @@
 
 mod bodies;
 
-/// What the target called `name` does with an input.
+/// Returns the body of the target called `name`.
 pub fn body(name: &str) -> fn(&[u8]) {
     bodies::target(name).body
 }

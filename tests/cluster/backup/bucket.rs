@@ -1,4 +1,4 @@
-//! As much of S3 as a backup uses, on a port of this host, with outages.
+//! A local mock of the S3 operations that backups use. It can simulate outages.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,12 +24,12 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Its thread lasts as long as the tests.
+    /// Starts the mock on a thread that runs until the test process exits.
     pub(super) fn start() -> Self {
         Self::silent_at(|_| false)
     }
 
-    /// One that never answers the requests whose first line `is_ignored`.
+    /// Starts a mock that never answers requests whose first line satisfies `is_ignored`.
     pub(super) fn silent_at(is_ignored: fn(&str) -> bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
@@ -45,12 +45,12 @@ impl Bucket {
         Self { address, statuses }
     }
 
-    /// Requests are still carried out, but answered with this status.
+    /// Overrides the HTTP status of all further responses. The requests are still executed.
     pub(super) fn answer_with(&self, status: Option<u16>) {
         self.statuses.send(status).expect("it runs");
     }
 
-    /// The server's program, with this bucket as its only way to S3.
+    /// Returns a `sunstar` command whose only S3 endpoint is this mock.
     pub(super) fn command(&self) -> Command {
         let mut command = testbed().command();
         command.env_clear().env("AWS_ENDPOINT", format!("http://{}", self.address)).envs(VARIABLES);

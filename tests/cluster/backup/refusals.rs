@@ -1,4 +1,4 @@
-//! Backups and restores that cannot succeed: they end in time, and destroy nothing.
+//! Tests that backups and restores which cannot succeed fail promptly and destroy nothing.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -52,7 +52,7 @@ fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
     let source = testbed().start(ONE);
     let [third, fourth] = [3, 4].map(|it| testbed().start_with(ONE, &[&version_max(it)]));
     let (mut client, mut old) = (connect(&source), connect(&third));
-    // Its slot comes before those of the long value and of the long key.
+    // The slot of `b` is restored before the slots of the long value and of the long key.
     old.put(b"b", b"old").unwrap();
     let long_key = [&b"{a}"[..], &vec![b'k'; 20 << 10]].concat();
     for (key, value) in [(&b"a"[..], vec![7; 2 << 20]), (&long_key, vec![7]), (b"", vec![7])] {
@@ -83,10 +83,10 @@ fn a_newer_backup_format_is_refused_before_any_key_is_removed() {
     }
 }
 
-/// Writes parts of `value` to the keys `{a}0`, `{a}1`, … until the only node is full. A refusal alone does not show that:
-/// one stands for a moment, and another group may be late in giving its reservation back.
+/// Writes parts of `value` to the keys `{a}0`, `{a}1`, … until the only node is full. One rejection is no
+/// proof, because rejections persist briefly, and another group may release its reservation late.
 fn fill_memory(cluster: &Cluster, client: &mut Client, value: &[u8]) {
-    /// With less free than this, only single bytes are written.
+    /// The free memory below which only single bytes are written.
     const CRUMBS: u64 = 4 << 10;
     let mut number = 0;
     wait_until("the node is full", || {
@@ -139,7 +139,7 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
     assert_eq!(new.ask("DBSIZE"), ":40");
 }
 
-/// A limit that the keys exceed by about a twentieth.
+/// Returns a memory limit about 5 % below the size of the data.
 fn just_below_data(redis: &mut Connection) -> u64 {
     let mut used = || info_field(redis, "used_memory_dataset");
     let bytes = wait_for("the keys are counted", || Some(used()).filter(|&it| it >= 40 * 100_000));
@@ -162,7 +162,7 @@ fn a_full_cache_is_restored_with_its_settings() {
 #[test]
 fn a_full_cache_is_restored_under_its_limit_if_the_policy_can_evict_the_excess() {
     let (cluster, mut redis) = start_connected(ONE, true);
-    // One slot of many pieces.
+    // The common hash tag puts the keys into one slot, which takes many chunks.
     fill(&mut redis, "{a}", 0..40);
     let (limit, lasting) = (just_below_data(&mut redis), back_up(&cluster, "lasting"));
     for key in 0..40 {

@@ -1,4 +1,4 @@
-//! Schedules with real nodes and directories. `src/placement/catalogue` tests their rules under faults.
+//! Tests backup schedules on real nodes. `src/placement/catalogue` tests their rules under faults.
 
 use std::fs;
 use std::net::TcpListener;
@@ -52,7 +52,7 @@ fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
         wait_until("the second is deleted", || !Path::new(&second).exists());
         assert_eq!(inspect(&[&first])["sound"], true);
 
-        // A running node could be between its look at the share and the first file of a backup.
+        // The node is stopped first, because it could have checked the share and be about to create a file there.
         cluster.kill_all();
         fs::rename(&point, &share).unwrap();
         cluster.start_all();
@@ -79,8 +79,8 @@ fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
     }
     let runs = complete(&source);
     source.kill_all();
-    let output = testbed().command().args(["inspect", "backups", root, "--output=json"]).output();
-    let listed: Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+    let output = sunstar(["inspect", "backups", root, "--output=json"]);
+    let listed: Value = serde_json::from_slice(&output.stdout).unwrap();
     let listed = listed["backups"].as_array().unwrap();
     assert!(listed.iter().map(|it| &it["location"]).eq(runs.iter().rev()), "{listed:?}");
     assert!(listed.iter().all(|it| it["bytes"].as_u64() > Some(0)), "{listed:?}");

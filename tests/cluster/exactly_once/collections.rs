@@ -1,4 +1,4 @@
-//! The native client's typed commands against a real node.
+//! Tests the native client's typed commands against a real node.
 
 use std::time::Duration;
 

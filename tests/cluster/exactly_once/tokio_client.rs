@@ -1,4 +1,4 @@
-//! The tokio client against real nodes, on the multi-thread runtime.
+//! Tests the tokio client against real nodes, on the multi-thread runtime.
 
 #[expect(dead_code, reason = "its `main` only reads the addresses from the command line")]
 #[path = "../../../docs/examples/client.rs"]

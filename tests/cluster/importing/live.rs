@@ -1,4 +1,4 @@
-//! Live imports from a mock of a Redis Cluster with two primaries.
+//! Tests live imports from a mock of a Redis Cluster with two primaries.
 
 use std::io::{self, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -14,7 +14,7 @@ use crate::support::{ONE, start_native, testbed};
 /// Keys of the first and of the second primary's slots.
 const KEYS: [&str; 2] = ["bar", "foo"];
 
-/// A command, and what is answered to it.
+/// A command name and the mock's reply to it.
 type Answer = (&'static str, Vec<u8>);
 
 fn full_sync(snapshot: &[u8]) -> Answer {
@@ -34,7 +34,7 @@ fn serve(mut stream: &TcpStream, answers: &[Answer]) -> io::Result<()> {
     Ok(())
 }
 
-/// The URL of a sound primary and one that differs by `odd`.
+/// Starts two mock primaries, the second of which gives the reply `odd`. Returns the URL of the first.
 #[expect(clippy::disallowed_methods, reason = "the import has several connections to each")]
 fn start_source(odd: &Answer) -> String {
     let listeners = KEYS.map(|_| TcpListener::bind("127.0.0.1:0").expect("a port"));
@@ -66,7 +66,7 @@ fn import(cluster: &Cluster, odd: &Answer, flags: &[&str]) -> Value {
 fn a_refused_import_succeeds_with_the_flags_that_it_advises() {
     let cluster = testbed().start(ONE);
     let url = start_source(&full_sync(&snapshot(b"\xfe\x10", "foo")));
-    // First for a key of database 16, then for the keys that the target has.
+    // The first import is rejected for a key of database 16, the second because the target has keys.
     for given in [&["--once"][..], &["--once", "--skip-unsupported", "--skipped-file=list"]] {
         let report = import_from(&cluster, &url, given);
         let error = report["error"].as_str().expect("it is refused");

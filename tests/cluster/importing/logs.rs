@@ -1,4 +1,4 @@
-//! Append-only logs. `src/server/migration/files/tests.rs` has what their commands do.
+//! Tests imports of append-only logs. `src/server/migration/files/tests.rs` tests the individual commands.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! A target that cannot take the source's keys is not flushed.
+//! Tests that an import does not flush a target which cannot accept the source's keys.
 
 use sunstar::rdb::{Collection, Type, Writer};
 

@@ -1,4 +1,4 @@
-//! Imports by `SCAN` and keyspace events. The source is another Sunstar, which has no `PSYNC`.
+//! Tests imports by `SCAN` and keyspace events. The source is another Sunstar, which has no `PSYNC`.
 
 use sunstar_testbed::{Signal, wait_until};
 

@@ -1,4 +1,4 @@
-//! Imports by `SCAN` from a mock of Redis, whose keys change without events between two looks of the import.
+//! Tests imports by `SCAN` from a mock of Redis whose keys change without keyspace events.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Write};
@@ -129,7 +129,7 @@ impl Redis {
         *self.calls.entry(name.to_owned()).or_default() += 1;
     }
 
-    /// A write with its event.
+    /// Writes a key and publishes its keyspace event.
     fn set(&mut self, key: &str) {
         self.keys.insert(key.to_owned(), "new");
         let event = array(&["pmessage", "*", "__keyevent@0__:set", key]);

@@ -1,4 +1,4 @@
-//! The limits of the authorities in CA files, at a running node and in the commands.
+//! Tests that running nodes and commands enforce the constraints of the authorities in CA files.
 
 use std::fs;
 

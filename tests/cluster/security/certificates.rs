@@ -1,4 +1,4 @@
-//! The certificates that people bring, files that change, and what a reload says.
+//! Tests common kinds of certificates, certificate files that change, and the output of a reload.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,7 +11,7 @@ use sunstar_testbed::{Node, Shape, wait_until};
 use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::support::{ONE, ONE_SMP2};
 
-/// Puts a form in the place of the site's certificate and authority.
+/// Replaces the cluster's certificate and authority with the fixture called `name`.
 fn install(site: &Site, name: &str) {
     let (certificate, ca) = form(name);
     fs::copy(certificate, site.file("node.pem")).unwrap();
@@ -76,7 +76,7 @@ fn a_renewed_secret_is_served_and_half_of_one_is_not() {
             && !exchange(node.config().admin, pinned, b"GET /livez HTTP/1.0\r\n\r\n").is_empty()
     };
     assert!(shows("first") && !shows("second"));
-    // An edit that nobody has asked for yet stays unread.
+    // Renewing a certificate must not reload the configuration file.
     site.configure("nonsense");
     symlink("second", site.file("..next")).unwrap();
     fs::rename(site.file("..next"), site.file("..data")).unwrap();

@@ -1,4 +1,4 @@
-//! TLS, users and rights on real nodes.
+//! Tests TLS, users and permissions on real nodes.
 
 mod authorities;
 mod certificates;

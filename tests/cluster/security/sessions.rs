@@ -1,4 +1,4 @@
-//! TLS sessions that fail after their handshake: each ends its connection, and nothing else.
+//! Tests that a TLS session which fails after its handshake closes only its own connection.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +17,7 @@ use crate::support::ONE;
 /// The header and the body of an application data record that was not encrypted with the session's key.
 const FORGED: [&[u8]; 2] = [&[23, 3, 3, 0, 32], &[0; 32]];
 
-/// A client of TLS 1.2 whose keys are good for so many records.
+/// Returns a TLS 1.2 client whose keys expire after `confidentiality_limit` records.
 fn short_lived(site: &Site, confidentiality_limit: u64) -> ClientTls {
     let shorten = |suite: &SupportedCipherSuite| {
         let SupportedCipherSuite::Tls12(own) = *suite else { return None };

@@ -1,4 +1,4 @@
-//! A cluster whose nodes share one configuration file and one authority, and ways to call it.
+//! A test cluster whose nodes share a configuration file and a certificate authority, with client helpers.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -120,7 +120,7 @@ impl Site {
     }
 }
 
-/// Everything that a port answers until the connection ends, in whatever way.
+/// Sends `request`, and returns all bytes received until the connection closes or fails.
 pub(super) fn exchange(address: SocketAddr, tls: Option<ClientTls>, request: &[u8]) -> Vec<u8> {
     let Ok(socket) = TcpStream::connect(address) else { return Vec::new() };
     socket.set_nodelay(true).unwrap();

@@ -1,4 +1,4 @@
-//! Certificates: who is kept out, and changing them under load.
+//! Tests which certificates are rejected, and certificate rotation under load.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,7 +16,7 @@ use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 use crate::operators::{await_quiet_end, check_and_reset};
 use crate::support::{ONE, ONE_SMP2, THREE_SMP2, encoded};
 
-/// Does `change` while native and Redis clients work as `app`, and demands that none of them sees an error.
+/// Does `change` while native and Redis clients work as `app`, and asserts that none of them sees an error.
 fn under_load(site: &Site, change: impl FnOnce()) {
     let resp = site.resp.iter().map(ToString::to_string).collect();
     thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! The same users on every node and port.
+//! Tests that users and their permissions apply on every node and port.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! Replies that a proxy between clients and a node loses.
+//! A proxy between native clients and a node that drops some replies.
 //!
-//! Of the replies that pass through all proxies of a cluster, every n-th is lost: dropped on an
-//! open connection, or now and then the connection is closed in its place. What was asked for has
-//! been done, and the client has not heard of it.
+//! The proxies of a cluster share one counter and drop every n-th reply. Usually the connection stays open,
+//! but sometimes the proxy closes it. Either way, the node has handled the request and the client does not
+//! know.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ use sunstar::base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar::wire::frame::{FrameKind, FrameScan, scan_frame};
 use sunstar_testbed::proxy::{self, Proxy};
 
-/// Which replies are lost, and how many were.
+/// The rate at which proxies drop replies, and their shared reply counter.
 #[derive(Debug)]
 pub(crate) struct Losses {
     /// The number of replies per lost reply.
@@ -30,7 +30,7 @@ impl Losses {
         Arc::new(Self { every, replies: AtomicU64::new(0) })
     }
 
-    /// Replies lost so far.
+    /// Returns the number of replies dropped so far.
     pub(crate) fn count(&self) -> u64 {
         self.replies.load(Ordering::Relaxed) / self.every
     }
@@ -41,7 +41,7 @@ impl Losses {
         number.is_multiple_of(self.every).then_some(number / self.every)
     }
 
-    /// Begins to pass on what is said to and by the node that listens at `node`, but for the losses.
+    /// Starts a proxy for `node` that forwards everything except the dropped replies.
     pub(crate) fn proxy(self: &Arc<Self>, node: SocketAddr) -> Proxy {
         let losses = Arc::clone(self);
         Proxy::new(node, move || {
@@ -51,7 +51,7 @@ impl Losses {
     }
 }
 
-/// Returns when a connection is closed, or a loss closes it.
+/// Forwards replies until the node closes the connection, or a dropped reply is to close it.
 fn pass_replies(mut node: &TcpStream, mut client: &TcpStream, losses: &Losses) -> io::Result<()> {
     let (mut received, mut buffer) = (AlignedBuf::new(), vec![0; 64 << 10]);
     let mut is_cut = false;

@@ -1,4 +1,4 @@
-//! What these tests need beside the testbed: the program to run, a raw native connection, and lost replies.
+//! Helpers for the cluster tests: the server binary, a raw native connection, and a proxy that drops replies.
 
 mod losses;
 mod raw;
@@ -21,8 +21,8 @@ pub(crate) const THREE: Shape = Shape { nodes: 3, smp: 1 };
 pub(crate) const ONE_SMP2: Shape = Shape { smp: 2, ..ONE };
 pub(crate) const THREE_SMP2: Shape = Shape { smp: 2, ..THREE };
 
-/// For tests that need leaders to stay where they are: a busy machine does not stall for so long. A killed leader is
-/// replaced at once all the same.
+/// The flag that keeps leaders stable, with an election timeout longer than any stall of a busy machine. A
+/// killed leader is still replaced at once.
 pub(crate) const STEADY: &str = "--election-timeout-ms=10000";
 
 /// The server that cargo built for the tests, unless `SUNSTAR_TESTBED_PROGRAM` names another.

@@ -1,4 +1,4 @@
-//! A client's connection without a client: what the tests send is what the server gets.
+//! A raw native-protocol connection, which sends exactly the frames that a test specifies.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,14 +14,14 @@ use sunstar::wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_testbed::wait::TIMEOUT;
 
-/// A reply, its bytes owned.
+/// A parsed reply that owns its bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct RawReply {
     pub(crate) request: u64,
     pub(crate) outcome: Outcome,
     pub(crate) session: SessionId,
     pub(crate) leader: u64,
-    /// Of the first answer.
+    /// The status of the first answer.
     pub(crate) status: Option<Status>,
     /// `number` of the first answer.
     pub(crate) number: i64,
@@ -29,7 +29,7 @@ pub(crate) struct RawReply {
     pub(crate) value: Vec<u8>,
 }
 
-/// A connection and what has arrived on it.
+/// A connection and its receive buffer.
 #[derive(Debug)]
 pub(crate) struct RawConnection {
     stream: TcpStream,
@@ -37,7 +37,7 @@ pub(crate) struct RawConnection {
 }
 
 impl RawConnection {
-    /// Connects; says nothing yet.
+    /// Connects without sending a handshake.
     pub(crate) fn open(address: SocketAddr) -> Self {
         Self::try_open(address).expect("a server that listens")
     }
@@ -49,7 +49,7 @@ impl RawConnection {
         Ok(Self { stream, received: AlignedBuf::new() })
     }
 
-    /// Connects and greets, wanting the core of `group`.
+    /// Connects and performs the handshake, asking for the core that owns `group`.
     pub(crate) fn greet(address: SocketAddr, group: GroupId) -> (Self, ClientHelloReply) {
         Self::try_greet(address, group).expect("a server that replies")
     }
@@ -76,21 +76,21 @@ impl RawConnection {
         self.stream.write_all(bytes)
     }
 
-    /// Our own end, as the server's log names it.
+    /// Returns the client's address, as it appears in the server's log.
     pub(crate) fn local_address(&self) -> SocketAddr {
         self.stream.local_addr().expect("a connected socket")
     }
 
-    /// Says that nothing more will be sent.
+    /// Shuts down the sending half of the connection.
     pub(crate) fn finish_sending(&self) {
-        // It fails if the server was faster, which is all right.
+        // The shutdown fails harmlessly if the server has already closed.
         let _ = self.stream.shutdown(std::net::Shutdown::Write);
     }
 
-    /// Waits until the server has closed the connection; what it says before is skipped.
+    /// Waits until the server closes the connection, discarding all received bytes.
     ///
     /// # Panics
-    /// If it leaves it open.
+    /// If the server leaves the connection open.
     pub(crate) fn assert_closed(&mut self) {
         if let Err(error) = io::copy(&mut self.stream, &mut io::sink()) {
             assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "not closed: {error}");

@@ -1,4 +1,4 @@
-//! Sections 5.1 and 5.2.
+//! Tests for sections 5.1 (basics) and 5.2 (leader election) of the Raft paper.
 
 use sunstar_base::NodeId;
 use sunstar_raft::{MessageBody, RoleKind};
@@ -66,8 +66,7 @@ fn a_stale_request_is_rejected() {
 #[test]
 fn servers_begin_as_followers() {
     let mut group = Group::of(3).led_by(1);
-    group.crash(1);
-    group.restart(1);
+    group.reboot(1);
     assert_eq!([1, 2, 3].map(|id| group.role(id)), [RoleKind::Follower; 3]);
 }
 
@@ -152,8 +151,7 @@ fn a_new_leader_makes_itself_heard_at_once() {
     group.campaign(1);
     group.settle_but(|message| matches!(message.body, MessageBody::Append { .. }));
     group.lead(2);
-    let leaders = (group.raft(1).leader(), group.raft(3).leader());
-    assert_eq!(leaders, (Some(NodeId(2)), Some(NodeId(2))));
+    assert_eq!([1, 3].map(|id| group.raft(id).leader()), [Some(NodeId(2)); 2]);
 }
 
 /// 5.2: "If the leader's term (included in its RPC) is at least as large as the candidate's current

@@ -1,4 +1,4 @@
-//! Section 6.
+//! Tests for section 6 (membership changes) of the Raft paper.
 
 use sunstar_base::NodeId;
 use sunstar_raft::{Configuration, Message, RoleKind};
@@ -38,10 +38,7 @@ fn agreement_takes_both_majorities() {
     for silent in [[2, 3], [4, 5]] {
         let mut group = changing().led_by(1);
         group.reconfigure(1, [1, 4, 5]);
-        let lost = |message: &Message| {
-            let ends = [message.from.0, message.to.0];
-            silent.iter().any(|id| ends.contains(id))
-        };
+        let lost = |it: &Message| silent.contains(&it.from.0) || silent.contains(&it.to.0);
         group.settle_but(lost);
         assert_eq!(group.commit(1), 1, "without {silent:?}");
         group.run(2_000);

@@ -1,5 +1,5 @@
-//! What the Raft paper says must happen, sentence by sentence: *In Search of an Understandable
-//! Consensus Algorithm (extended version)*, sections 5 to 8. Each test quotes its sentence.
+//! Tests for each statement in sections 5 to 8 of the Raft paper, *In Search of an Understandable Consensus Algorithm
+//! (extended version)*. Each test quotes its sentence.
 //!
 //! | section | where |
 //! |---|---|

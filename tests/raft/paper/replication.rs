@@ -1,4 +1,4 @@
-//! Section 5.3.
+//! Tests for section 5.3 (log replication) of the Raft paper.
 
 use sunstar_raft::{MessageBody, RoleKind};
 
@@ -49,8 +49,7 @@ fn an_entry_commits_with_all_before_it() {
     let mut group = Group::of(3).led_by(1);
     group.propose(1, "left behind");
     group.take_in_flight();
-    group.crash(1);
-    group.restart(1);
+    group.reboot(1);
     group.lead(1);
     assert_eq!((group.log(1), group.commit(1)), (vec![1, 1, 2], 3));
 }

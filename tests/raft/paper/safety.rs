@@ -1,7 +1,7 @@
-//! Sections 5.4 and 5.5. Leader completeness and state machine safety, 5.4.3, are laws (`laws`).
+//! Tests for sections 5.4 and 5.5 of the Raft paper. `laws` checks the properties of 5.4.3 in every test.
 
 use sunstar_base::{Index, NodeId};
-use sunstar_raft::{Message, MessageBody, RaftConfig};
+use sunstar_raft::{Message, MessageBody};
 
 use crate::group::{Group, acknowledged, append, granted, vote};
 
@@ -24,9 +24,7 @@ fn a_vote_takes_a_log_that_is_up_to_date() {
 /// term has been committed in this way, then all prior entries are committed indirectly".
 #[test]
 fn entries_of_earlier_terms_commit_indirectly() {
-    let mut group = Group::with(3, 0, |config| {
-        *config = RaftConfig { pre_vote: false, message_entries_max: 1, ..config.clone() };
-    });
+    let mut group = Group::with(3, 0, |it| (it.pre_vote, it.message_entries_max) = (false, 1));
     group.send(3, 1, 1, append((0, 0), &[1, 1], 0));
     group.campaign(1);
     // Nobody acknowledges the entry of the term.
@@ -73,14 +71,13 @@ fn term_vote_and_log_survive_a_crash() {
     let mut group = Group::of(3);
     group.send(2, 1, 3, append((0, 0), &[3], 0));
     assert_eq!(granted(&group.send(2, 1, 4, vote((3, 1)))), Some(true));
-    group.crash(1);
-    group.restart(1);
+    group.reboot(1);
     assert_eq!((group.term(1), group.log(1)), (4, vec![3]));
     assert_eq!(granted(&group.send(3, 1, 4, vote((3, 1)))), Some(false), "has voted");
     assert_eq!(granted(&group.send(2, 1, 4, vote((3, 1)))), Some(true), "for this one");
 }
 
-/// The same: nothing is answered while the disk still writes.
+/// Figure 2 also implies that no response is sent while its disk write is in flight.
 #[test]
 fn answers_wait_for_stable_storage() {
     let mut group = Group::of(3);

@@ -1,4 +1,4 @@
-//! Sections 7 and 8.
+//! Tests for sections 7 (log compaction) and 8 (clients) of the Raft paper.
 
 use sunstar_base::NodeId;
 use sunstar_raft::{Configuration, MessageBody};
@@ -48,8 +48,7 @@ fn a_snapshot_holds_index_term_and_configuration() {
     let snapshot = group.world.nodes[0].disk.snapshot.clone();
     assert_eq!((snapshot.index.0, snapshot.term.0), (3, 1));
     assert_eq!(snapshot.configuration, Configuration::new([1, 2, 3].map(NodeId)));
-    group.crash(1);
-    group.restart(1);
+    group.reboot(1);
     let answers = group.send(2, 1, 1, append((1, 3), &[1], 3));
     assert!(matches!(answers[0].body, MessageBody::AppendResponse { .. }), "{answers:?}");
 }
@@ -65,11 +64,8 @@ fn entries_after_a_snapshot_are_retained() {
     // Node 2 has all four entries and knows the first to be committed; the leader learns of one
     // copy, and takes a snapshot of what is committed by then.
     let (leader, follower) = (group.at(1), group.at(2));
-    let ack = MessageBody::AppendResponse {
-        match_index: sunstar_base::Index(3),
-        provisional: false,
-        partial: false,
-    };
+    let match_index = sunstar_base::Index(3);
+    let ack = MessageBody::AppendResponse { match_index, provisional: false, partial: false };
     group.send(3, 1, 1, ack);
     group.compact(1);
     assert_eq!((group.commit(1), group.commit(2)), (3, 1));
@@ -99,7 +95,7 @@ fn a_read_takes_an_exchange_with_a_majority() {
     assert_eq!((heartbeats, group.world.nodes[at].reads.len()), (2, 1));
 }
 
-/// The same for one that was deposed and does not know: its read is never confirmed.
+/// Section 8 also implies that a leader which was deposed unknowingly never confirms a read.
 #[test]
 fn a_deposed_leader_confirms_no_read() {
     let mut group = Group::of(3).led_by(1);

@@ -1,4 +1,4 @@
-//! Clients that increment and read counters, and what their history says of any moment.
+//! Clients that increment and read counters. Their history bounds each counter's value at any moment.
 
 use std::collections::BTreeMap;
 
@@ -6,42 +6,34 @@ use sunstar::base::{ConnectionId, GroupId, Micros, Time};
 use sunstar::wire::client::{OperationKind, Outcome, Status, encode_open_session};
 
 use crate::client::{Client, Reply, read_frame, reply_of};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, G1};
 
 /// After this long without a reply, a client asks another node.
 const PATIENCE: Micros = Micros::from_millis(60);
 
 /// A key with one writer and one reader. Both ask random nodes, so followers and all lanes are used.
+#[derive(Default)]
 pub(super) struct Counter {
     pub(super) key: String,
     number: u64,
-    /// Where the key is thought to be.
+    /// The group that the clients assume owns the key.
     group: GroupId,
     sessions: BTreeMap<GroupId, Client>,
     reader: Client,
-    /// The write and the read under way, and when they were sent.
+    /// The connection and send time of the write and of the read in flight.
     sent: [Option<(ConnectionId, Time)>; 2],
     /// Increments acknowledged.
     done: usize,
     /// When each increment was first sent.
     invoked: Vec<Time>,
-    /// Values that either client was told, and when.
+    /// The values that the writer or the reader received, with their times.
     seen: Vec<(Time, usize)>,
 }
 
 impl Counter {
     pub(super) fn new(number: u64) -> Self {
-        Self {
-            key: format!("counter{number}"),
-            number,
-            group: GroupId(1),
-            sessions: BTreeMap::new(),
-            reader: Client::reader(1_000 * number, GroupId(1)),
-            sent: [None; 2],
-            done: 0,
-            invoked: Vec::new(),
-            seen: Vec::new(),
-        }
+        let (key, reader) = (format!("counter{number}"), Client::reader(1_000 * number, G1));
+        Self { key, number, group: G1, reader, ..Self::default() }
     }
 
     /// The values that a linearizable store can hold at `time`: none below what was seen, none above what was sent.

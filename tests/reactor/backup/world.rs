@@ -25,17 +25,18 @@ const NODES: u64 = 4;
 /// Rounds that the backup waits for replies.
 const PATIENCE: u64 = 250;
 
+#[derive(Default)]
 pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) random: fastrand::Rng,
     pub(super) is_stormy: bool,
-    /// The planted mistake: every read seems to confirm its image.
+    /// Whether a bug is planted that makes every read appear to confirm the pinned snapshot.
     pub(super) forges_reads: bool,
     /// Fetched values have a flipped bit, as if from a node's faulty memory.
     pub(super) corrupts_values: bool,
     /// Rounds for which the answers to pins are late, as if one of them waited behind a script.
     pub(super) pin_rounds: usize,
-    /// The questions that are repeated, and until when.
+    /// The requests that are resent periodically, and the time at which resending stops.
     repeated: (Vec<(Replica, Request)>, Time),
     pinned: BTreeMap<Replica, Index>,
     counters: Vec<Counter>,
@@ -46,19 +47,9 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let lease = (seed % 2 == 1).then_some(Lease { drift_percent: 10 });
-        Self {
-            cluster: Cluster::with_leases(NODES, 2, 8 << 20, seed, lease).led_within(2_000, 2),
-            random: fastrand::Rng::with_seed(seed),
-            is_stormy: false,
-            forges_reads: false,
-            corrupts_values: false,
-            pin_rounds: 0,
-            repeated: (Vec::new(), Time(0)),
-            pinned: BTreeMap::new(),
-            counters: (1..=8).map(Counter::new).collect(),
-            parts: Vec::new(),
-            connections: 0,
-        }
+        let cluster = Cluster::with_leases(NODES, 2, 8 << 20, seed, lease).led_within(2_000, 2);
+        let counters = (1..=8).map(Counter::new).collect();
+        Self { cluster, counters, random: fastrand::Rng::with_seed(seed), ..Self::default() }
     }
 
     /// Starts the backup program on what is stored.
@@ -73,7 +64,7 @@ impl World {
         Backup::resume(chain)
     }
 
-    /// Adds a cut, which must be possible soon.
+    /// Retries until a restore point is added, and panics after 50 failures.
     pub(super) fn insist(&mut self, backup: &mut Backup) {
         let mut errors = Vec::new();
         while let Err(error) = backup.add_point(self) {
@@ -83,7 +74,7 @@ impl World {
         }
     }
 
-    /// Writes about so many bytes into the first counter's slot.
+    /// Writes about `bytes` bytes into the first counter's slot.
     pub(super) fn fill(&mut self, bytes: usize) {
         let tag = &self.counters[0].key;
         let group = self.cluster.group_of(tag);
@@ -96,7 +87,7 @@ impl World {
         self.parts.iter().map(Vec::len).sum()
     }
 
-    /// At each cut, all counters must have values that they can have had at the cut's one moment.
+    /// Checks that each restore point holds counter values that were possible at its timestamp.
     pub(super) fn check_cuts(&self) -> Result<(), String> {
         let (mut chain, mut slots, mut cuts) = (Verifier::default(), BTreeMap::new(), 0);
         for bytes in &self.parts {
@@ -189,7 +180,7 @@ impl World {
         self.cluster.step(node, Input::Placement { ticket: 0, operation });
     }
 
-    /// A node that is up, and a group.
+    /// Picks a random running node and a random group.
     fn pick(&mut self) -> (NodeId, GroupId) {
         let node = self.random.choice(self.cluster.ids()).expect("some node is up");
         (node, self.random.choice(self.cluster.map_of(node).groups).expect("some group").id)
@@ -233,10 +224,8 @@ impl World {
 
     fn forge(&mut self, (replica, question): &(Replica, Request), response: &mut Response) {
         if let Request::Backup(_, BackupStep::PinSnapshot { .. }) = question {
-            self.pinned.insert(
-                *replica,
-                PinnedSnapshotInfo::parse(&response.value).expect("well formed").index,
-            );
+            let snapshot = PinnedSnapshotInfo::parse(&response.value).expect("well formed");
+            self.pinned.insert(*replica, snapshot.index);
         }
         response.index = self.pinned.get(replica).copied().unwrap_or_default();
     }

@@ -27,7 +27,7 @@ impl Cluster {
 
     /// Returns the group that owns `key` in the initial shard map.
     pub(crate) fn group_of(&self, key: &str) -> GroupId {
-        self.map.group_of(Slot::of_key(key.as_bytes()))
+        self.map().group_of(Slot::of_key(key.as_bytes()))
     }
 
     /// Returns the status of a running node's replica of `group`, if it has one.
@@ -41,8 +41,7 @@ impl Cluster {
 
     /// Asserts that all running replicas reach the same index and state within `rounds`.
     pub(crate) fn assert_converges(&mut self, rounds: usize) {
-        self.run_until(rounds, |it| it.is_settled());
-        self.assert_replicas_agree();
+        self.assert_agree_once(rounds, |it| it.is_settled());
     }
 
     /// Crashes a node and starts it from its disk.
@@ -98,8 +97,7 @@ impl Cluster {
 
     /// Asserts that all nodes are up and reach the same index and state within `rounds`.
     pub(crate) fn assert_all_converge(&mut self, rounds: usize) {
-        self.run_until(rounds, Self::is_settled_and_up);
-        self.assert_replicas_agree();
+        self.assert_agree_once(rounds, Self::is_settled_and_up);
     }
 
     pub(crate) fn crash_each(&mut self, ids: impl IntoIterator<Item = NodeId>) {
@@ -179,5 +177,29 @@ impl Cluster {
     /// Returns whether the first node's replica of `group` serves `slot`.
     pub(crate) fn serves(&self, group: GroupId, slot: Slot) -> bool {
         self.reactor(NodeId(1)).served_slots(group).is_some_and(|slots| slots.contains(slot))
+    }
+
+    /// Crashes the leader of `group` and returns its ID.
+    pub(crate) fn crash_leader(&mut self, group: GroupId) -> NodeId {
+        let leader = self.leader(group).expect("the group has a leader");
+        self.crash(leader);
+        leader
+    }
+
+    /// Restarts all nodes with at most `bytes` of log entries in memory.
+    pub(crate) fn restart_with_entry_cache(&mut self, bytes: u64) {
+        self.entries_memory_max = bytes;
+        self.restart_all();
+    }
+
+    /// Runs until `done`, for at most `rounds`, and then asserts that the replicas agree.
+    pub(crate) fn assert_agree_once(&mut self, rounds: usize, done: impl FnMut(&mut Self) -> bool) {
+        self.run_until(rounds, done);
+        self.assert_replicas_agree();
+    }
+
+    /// Runs at most `rounds` until all logs are applied and `done` returns true.
+    pub(crate) fn settle_when(&mut self, rounds: usize, done: impl Fn(&Self) -> bool) {
+        self.run_until(rounds, |it| it.is_settled() && done(it));
     }
 }

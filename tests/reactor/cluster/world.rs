@@ -1,4 +1,4 @@
-//! The network and the disks: they perform the nodes' effects, and deliver what comes of them.
+//! The simulated network and disks, which perform the nodes' effects and deliver the results.
 
 use sunstar::base::checksum::crc32c_append;
 use sunstar::base::{CoreId, Micros, NodeId, PeerCore, Time};
@@ -42,7 +42,7 @@ impl Cluster {
         }
     }
 
-    /// When something begun now is done.
+    /// Draws the completion time of an operation that starts now.
     fn due(&mut self) -> Time {
         self.now + Micros(ROUND.0 * self.random.u64(0..=self.faults.delay_max))
     }

@@ -7,11 +7,11 @@ use sunstar::resp::{Gateway, Settings, TopologyView};
 use super::{Door, FIRST, ROUNDS, on_one_line, view};
 use crate::cluster::Cluster;
 
-/// Where the clients of [`Door::connect_to`] begin to be counted: those that tests number are lower.
+/// The first client ID that [`Door::connect_to`] assigns. The IDs that tests choose are lower.
 const UNNUMBERED: u64 = 1 << 16;
 
 impl Door {
-    /// Each node of a new cluster has a gateway that commits across groups. `seed` decides when links stall.
+    /// Starts a gateway with cross-group commits on each node of a new cluster. `seed` decides when links stall.
     pub(crate) fn on_every_node(cluster: Cluster, seed: u64) -> Self {
         let mut door = Self::once_ready(cluster, true, ClusterVersion::NEWEST).committing();
         door.random.seed(seed);
@@ -21,7 +21,7 @@ impl Door {
         door
     }
 
-    /// A node gets a new gateway, which goes by that node's wall clock.
+    /// Starts a new gateway on `node`, which uses that node's wall clock.
     pub(crate) fn start_gateway(&mut self, node: NodeId) {
         let info = self.cluster.map().nodes.iter().find(|info| info.id == node);
         let settings = Settings {
@@ -43,7 +43,7 @@ impl Door {
         }
     }
 
-    /// A gateway dies with its clients, and its reactor goes on. `is_noticed`: the nodes see its connections close.
+    /// Kills a gateway and its clients, but not its reactor. If `is_noticed`, the nodes see its connections close.
     pub(crate) fn kill_gateway(&mut self, node: NodeId, is_noticed: bool) {
         assert_ne!(node, FIRST, "that one can only restart");
         self.others.remove(&node);
@@ -85,7 +85,7 @@ impl Door {
         panic!("not {count} replies within {ROUNDS} ms: {}", self.heard(client));
     }
 
-    /// A client's next replies, if so many have come.
+    /// Takes a client's next `count` replies, if all of them have arrived.
     pub(crate) fn take_replies(&mut self, client: ConnectionId, count: usize) -> Option<String> {
         let bytes = self.sent.get_mut(&client)?;
         let mut reader = Reader::new(bytes);

@@ -87,4 +87,19 @@ impl Door {
         self.settle();
         self.heard(client)
     }
+
+    /// Connects client 1 and runs `commands`, discarding their replies.
+    pub(crate) fn with_setup(mut self, commands: &str) -> (Self, ConnectionId) {
+        let client = self.connect(1);
+        self.say(client, commands);
+        (self, client)
+    }
+
+    /// Waits for a reply to each of `lines`, runs `ms` more milliseconds, and returns the replies.
+    #[track_caller]
+    pub(crate) fn call_and_pass(&mut self, client: ConnectionId, lines: &str, ms: usize) -> String {
+        let replies = self.call(client, lines);
+        self.pass(ms);
+        replies
+    }
 }

@@ -11,11 +11,11 @@ use sunstar::resp::acl_lookup;
 
 use super::Door;
 
-/// What stands between a gateway and its node's table. It ends with the gateway.
+/// The ACL and the editor that connect a gateway to its node's user table. They are dropped with the gateway.
 pub(super) struct Keeper {
     guard: Rc<RefCell<Acl>>,
     pub(super) editor: UsersEditor<u64>,
-    /// It hears of no newer table.
+    /// Whether updates of the user table are withheld from the gateway.
     lags: bool,
 }
 
@@ -27,7 +27,7 @@ impl Default for Keeper {
 }
 
 impl Door {
-    /// While it lags, a node's gateway takes the table that it has for the newest.
+    /// Sets whether updates of the user table are withheld from a node's gateway.
     pub(crate) fn set_lagging(&mut self, at: NodeId, lags: bool) {
         self.keepers.entry(at).or_default().lags = lags;
     }
@@ -57,7 +57,7 @@ impl Door {
         if let Some(settings) = self.at(at).unstored_settings() {
             keeper.editor.auto_store_settings(settings, &keeper.guard.borrow(), now);
         }
-        // A ticket is the node, and then the editor's number.
+        // A ticket has the node ID in its high half and the editor's attempt number in its low half.
         for it in self.cluster.admin_answers.extract_if(.., |it| it.ticket >> 32 == at.0) {
             let AdminOutcome::Placement(answer) = it.answer else { panic!("no group is asked") };
             let answer = answer.map(drop).map_err(|refusal| refusal.message);

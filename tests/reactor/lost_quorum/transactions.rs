@@ -1,4 +1,4 @@
-//! A lost majority in the middle of a transaction across groups: the operator is told, and nothing stays held.
+//! Tests quorum loss during a cross-group transaction: the operator is warned, and all locks are released.
 
 use sunstar::base::ClusterVersion;
 use tracing::Level;
@@ -18,7 +18,7 @@ fn door_before(cluster: Cluster) -> Door {
     door
 }
 
-/// A transaction has its home in B's slot 15495, and has committed. A's slot 3300 is still held.
+/// Commits a transaction whose primary slot is B's slot 15495, and leaves A's slot 3300 locked.
 fn committed() -> Past {
     let Past { cluster, images } = Past::new();
     let (mut door, client) = door_before(cluster).with_client();
@@ -44,7 +44,7 @@ fn resolved(cluster: Cluster) -> Door {
     panic!("something stays held");
 }
 
-/// Demands that the log has this line about the transaction or none, and what `a` and `b` are in the end.
+/// Asserts the warning that is logged about the transaction, if any, and the final values of `a` and `b`.
 fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
     let warnings = logged(Level::WARN, || {
         cluster.run_until(ROUNDS, |it| is_at_rest(it) && !history(it).is_empty());
@@ -74,6 +74,6 @@ fn a_transaction_that_may_be_left_in_part_is_named_and_resolved() {
     past.rest();
     assert_outcome(past.recovered(&[(A, COMMITTED)], 0), Some(discarded), "*2 $1 1 $1 0");
     assert_outcome(past.recovered(&[(A, ENDED)], 0), None, "*2 $1 1 $1 1");
-    // What the manual says cannot be known.
+    // The manual documents that this case cannot be detected.
     assert_outcome(past.recovered(&[(A, BEFORE)], 0), None, "*2 $1 1 $1 0");
 }

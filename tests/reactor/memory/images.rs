@@ -1,4 +1,4 @@
-//! Images stay within the node's room, and what they are for ends although all of the state is overwritten meanwhile.
+//! Tests that backups, slot moves and snapshots finish within the memory limit while the whole state is overwritten.
 
 use sunstar::base::{AlignedBuf, ConnectionId, GroupId, NodeId, Slot, WallTime};
 use sunstar::wire::client::{encode_map_request, parse_reply};
@@ -8,20 +8,21 @@ use sunstar_backup::{
     Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response,
 };
 
-use super::{G1, MIB, ONE, ROUNDS, THREE, restart_with, started, state};
+use super::{G1, MIB, N1, N3, ROUNDS, restart_with, started, state};
 use crate::backup::world::encode;
 use crate::client::Client;
 use crate::cluster::Cluster;
 
 static VALUE: [u8; 32_700] = [7; 32_700];
 
-/// What the measuring may be behind, and pieces of snapshots on their way.
+/// The tolerance for delayed memory accounting and for snapshot chunks in flight, in bytes.
 const LAG: u64 = 3 * MIB / 2;
 
 /// A cluster whose first group is written over all the time.
+#[derive(Default)]
 struct Scene {
     cluster: Cluster,
-    /// The group's members, and what each may hold.
+    /// The group's members, and (next field) the memory limit of each.
     members: Vec<NodeId>,
     memory: u64,
     client: Client,
@@ -29,13 +30,13 @@ struct Scene {
     /// Writes that were answered, and the one that is awaited.
     written: usize,
     awaited: Option<ConnectionId>,
-    /// The most that images have cost on any node.
+    /// The peak memory of point-in-time copies of the state on any node, in bytes.
     peak: u64,
     requests: u64,
 }
 
 impl Scene {
-    /// `bytes` of keys that begin with `prefix`.
+    /// Fills the first group with `bytes` bytes under keys that begin with `prefix`.
     fn new(mut cluster: Cluster, memory: u64, prefix: &str, bytes: u64) -> Self {
         let mut client = Client::open(&mut cluster, 1, G1);
         let keys: Vec<_> =
@@ -44,8 +45,7 @@ impl Scene {
             client.put(&mut cluster, key, &VALUE);
         }
         let members = cluster.holders(G1);
-        let (written, peak, requests) = (0, 0, 0);
-        Self { cluster, members, memory, client, keys, written, awaited: None, peak, requests }
+        Self { cluster, members, memory, client, keys, ..Self::default() }
     }
 
     fn round(&mut self) {
@@ -100,7 +100,7 @@ impl BackupIo for Scene {
     fn map(&mut self) -> Result<ClusterView, BackupError> {
         let mut frame = Vec::new();
         encode_map_request(0, &mut frame);
-        let reply = self.ask(ONE, frame);
+        let reply = self.ask(N1, frame);
         Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
     }
 
@@ -146,7 +146,7 @@ fn a_slot_moves_off_a_full_node_while_it_is_written_over() {
     let tag = tags.find(|tag| cluster.group_of(tag) == G1).expect("the group has slots");
     let mut scene = Scene::new(cluster, 8 * MIB, &tag, 7 * MIB);
     scene.cluster.move_slot(Slot::of_key(tag.as_bytes()), TAKER);
-    scene.run_until(&takers, |cluster| cluster.brief(ONE)[0].keys == 0);
+    scene.run_until(&takers, |cluster| cluster.brief(N1)[0].keys == 0);
     let arrived: u64 = scene.cluster.brief(takers[0]).iter().map(|it| it.keys).sum();
     assert_eq!(arrived, scene.keys.len() as u64);
     assert!(scene.peak > 2 * MIB, "it was tried");
@@ -155,24 +155,24 @@ fn a_slot_moves_off_a_full_node_while_it_is_written_over() {
 #[test]
 fn a_full_member_is_sent_a_state_that_is_written_over() {
     let mut scene = Scene::new(started(3, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
-    // It comes back with all of an old state.
-    scene.run_until(&[], |cluster| cluster.brief_status(THREE).snapshots > 0);
-    scene.cluster.crash(THREE);
-    let behind = scene.cluster.brief_status(ONE).snapshots + 4;
-    scene.run_until(&[], |cluster| cluster.brief_status(ONE).snapshots >= behind);
-    let wanted = scene.cluster.brief(ONE)[0].applied_index;
-    scene.cluster.start(THREE);
-    assert!(state(&scene.cluster, THREE) > 6 * MIB);
-    scene.run_until(&[], |cluster| cluster.brief(THREE)[0].applied_index >= wanted);
+    // Node 3 will restart with a complete but outdated state.
+    scene.run_until(&[], |cluster| cluster.brief_status(N3).snapshots > 0);
+    scene.cluster.crash(N3);
+    let behind = scene.cluster.brief_status(N1).snapshots + 4;
+    scene.run_until(&[], |cluster| cluster.brief_status(N1).snapshots >= behind);
+    let wanted = scene.cluster.brief(N1)[0].applied_index;
+    scene.cluster.start(N3);
+    assert!(state(&scene.cluster, N3) > 6 * MIB);
+    scene.run_until(&[], |cluster| cluster.brief(N3)[0].applied_index >= wanted);
     scene.cluster.run_until(ROUNDS, |cluster| cluster.is_settled());
-    assert!(!scene.cluster.brief(THREE)[0].quarantined);
+    assert!(!scene.cluster.brief(N3)[0].quarantined);
     scene.cluster.assert_replicas_agree();
 }
 
 #[test]
 fn a_slow_disk_gets_its_snapshot() {
     let mut scene = Scene::new(started(3, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
-    let before = scene.cluster.brief_status(THREE).snapshots;
-    scene.run_until(&[THREE], |cluster| cluster.brief_status(THREE).snapshots > before);
+    let before = scene.cluster.brief_status(N3).snapshots;
+    scene.run_until(&[N3], |cluster| cluster.brief_status(N3).snapshots > before);
     assert!(scene.peak > MIB, "it was tried");
 }

@@ -1,4 +1,4 @@
-//! Nodes that are full get rid of slots, and their clients wait for that rather than being refused.
+//! Tests that slots move off full nodes, and that writes wait for the move instead of being rejected.
 
 use sunstar::base::Micros;
 
@@ -7,7 +7,7 @@ use crate::governance::add_node;
 
 const MEMORY: u64 = 8 * MIB;
 
-/// For how long a write of 100 KiB is put off before it is refused.
+/// Writes 100 KiB values until one is rejected, and returns how long that write was deferred.
 fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
     let mut began = cluster.now;
     loop {
@@ -23,10 +23,10 @@ fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
 fn slots_leave_a_group_whose_nodes_are_full() {
     let (mut cluster, mut writer) = with_writer(4, 4, MEMORY);
     let count = writer.fill(&mut cluster, 400);
-    let [from, to] = [G1, G2].map(|group| cluster.mapped_members(ONE, group));
+    let [from, to] = [G1, G2].map(|group| cluster.mapped_members(N1, group));
     let shared_nodes = from.iter().filter(|node| to.contains(node)).count();
     assert_eq!(shared_nodes, 2, "they hold each slot twice");
-    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(0, 4_095)], to: G2 });
+    cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 4_095)], to: G2 });
     cluster.run_until(5 * ROUNDS, |cluster| {
         let mut nodes = cluster.ids().into_iter();
         assert!(nodes.all(|node| state(cluster, node) <= MEMORY + MEMORY / 16 + SESSIONS_BYTES));
@@ -37,15 +37,15 @@ fn slots_leave_a_group_whose_nodes_are_full() {
 #[test]
 fn a_write_waits_for_gathered_slots_to_spread_but_only_once_and_only_if_there_are_other_nodes() {
     let mut cluster = started(3, 1, MEMORY);
-    cluster.governed(ONE, &PlacementOperation::Gather { auto: true });
+    cluster.governed(N1, &PlacementOperation::Gather { auto: true });
     let mut writer = Writer::new(&mut cluster, G1);
     let soon = Micros::from_secs(2);
     assert!(time_until_refused(&mut cluster, &mut writer) < soon);
 
-    cluster.governed(ONE, &add_node(4));
-    cluster.run_until(ROUNDS, |cluster| cluster.map_of(ONE).nodes.len() == 4);
+    cluster.governed(N1, &add_node(4));
+    cluster.run_until(ROUNDS, |cluster| cluster.map_of(N1).nodes.len() == 4);
     cluster.run_rounds(100);
-    cluster.join(NodeId(4), ONE);
+    cluster.join(NodeId(4), N1);
     cluster.run_rounds(500);
     assert!(time_until_refused(&mut cluster, &mut writer) > Micros::from_secs(3));
     assert!(time_until_refused(&mut cluster, &mut writer) < soon, "nothing has come of it");

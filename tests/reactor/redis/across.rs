@@ -1,4 +1,4 @@
-//! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` lie in three.
+//! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 
@@ -8,7 +8,7 @@ pub(super) const TRANSFER: &str = "MULTI\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXE
 pub(super) const WHOLE: &str = "*3 $2 -1 $1 1 $-1 :1";
 const ABSENT: &str = "*3 $-1 $-1 $-1 :0";
 
-/// What there is of a transfer, once nothing is left of it in any replica.
+/// Waits until no replica has an open transaction, and returns the values of the keys of `TRANSFER`.
 pub(super) fn outcome(door: &mut Door) -> String {
     door.pass(8_000);
     for node in door.cluster.ids() {
@@ -20,13 +20,10 @@ pub(super) fn outcome(door: &mut Door) -> String {
 
 #[test]
 fn commands_mean_what_they_mean_on_one_server() {
-    let mut door = Door::atomic(1);
-    let groups = [b"a", b"b", b"c"].map(|key| door.cluster.map().group_of(Slot::of_key(key)));
+    let (mut door, client) = Door::atomic(1).with_client();
+    let groups = ["a", "b", "c"].map(|key| door.cluster.group_of(key));
     assert!(groups[0] != groups[1] && groups[1] != groups[2] && groups[0] != groups[2]);
-    let client = door.connect(1);
-    door.script(
-        client,
-        "MSETNX a 1 b 2 => :1
+    let script = "MSETNX a 1 b 2 => :1
          MSETNX c 3 b 4 => :0
          MSETEX 2 a 5 c 5 XX => :0
          MSETEX 2 a 1 b 2 XX EXAT 8000000000 => :1
@@ -62,8 +59,8 @@ fn commands_mean_what_they_mean_on_one_server() {
          XADD a 1-1 f v => $3 1-1
          XREAD STREAMS d a 0 0 => *1 *2 $1 a *1 *2 $3 1-1 *2 $1 f $1 v
          SELECT 2 => +OK
-         MGET a b => *2 $-1 $1 1",
-    );
+         MGET a b => *2 $-1 $1 1";
+    door.script(client, script);
 }
 
 #[test]
@@ -81,8 +78,7 @@ fn a_watched_key_of_any_group_fails_the_transaction() {
 
 #[test]
 fn a_script_follows_its_keys_and_runs_once() {
-    let (mut door, client) = Door::atomic(1).with_client();
-    door.say(client, "SET b c\r\nSET c 10");
+    let (mut door, client) = Door::atomic(1).with_setup("SET b c\r\nSET c 10");
     let chase = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', redis.call('get', 'b'))\" 1 a";
     assert_eq!(door.say(client, &format!("{chase}\r\n{chase}\r\nGET a")), ":11 :12 $1 2");
     let once = format!("ONCE a {} 1 {chase}", door.open_session(client));
@@ -90,10 +86,8 @@ fn a_script_follows_its_keys_and_runs_once() {
     assert_eq!(replies, ":13 :13 +OK +QUEUED *1 :14");
     let commands = "EVAL \"redis.call('del', 'a', 'b') redis.call('lpop', 'c')\" 0\r\nEXISTS a b";
     let failed = door.say(client, commands);
-    assert!(
-        failed.starts_with("-WRONGTYPE") && failed.ends_with(":0"),
-        "as in Redis, its writes stay: {failed}"
-    );
+    let has_written = failed.starts_with("-WRONGTYPE") && failed.ends_with(":0");
+    assert!(has_written, "as in Redis, its writes stay: {failed}");
 }
 
 #[test]
@@ -115,8 +109,7 @@ fn opposed_transactions_and_local_writes_all_get_through() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
     let outcomes = (0..24).step_by(2).map(|rounds| {
-        let (mut door, client) = Door::atomic(3).with_client();
-        door.say(client, "DEL a b c\r\nDEL b a c");
+        let (mut door, client) = Door::atomic(3).with_setup("DEL a b c\r\nDEL b a c");
         door.ask_and_pass(client, TRANSFER, rounds);
         door.restart(rounds % 4 == 0);
         outcome(&mut door)
@@ -128,8 +121,7 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
 
 #[test]
 fn a_gateway_that_hears_nothing_of_the_commit_releases_nothing() {
-    let (mut door, client) = Door::atomic(1).with_client();
-    door.say(client, "DEL a b c\r\nDEL b a c");
+    let (mut door, client) = Door::atomic(1).with_setup("DEL a b c\r\nDEL b a c");
     (door.deaf_after, door.resolves) = (Some(&b"TRYHOLD"[..]), false);
     assert!(door.say_within(client, TRANSFER, 5_500).ends_with("-UNCERTAIN outcome unknown"));
     (door.deaf_after, door.resolves) = (None, true);

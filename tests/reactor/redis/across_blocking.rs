@@ -55,19 +55,17 @@ fn a_reader_of_streams_times_out_and_fails_as_on_one_server() {
     let (mut door, [client, _]) = Door::atomic(1).with_clients();
     door.ask_and_pass(client, "XREAD BLOCK 300 STREAMS a b $ 0", 290);
     assert_eq!((door.heard(client), door.hear(client)), (String::new(), "*-1".to_owned()));
-    door.script(
-        client,
-        &format!(
-            "XREAD BLOCK -1 STREAMS a b $ $ => -ERR timeout is negative
-             XREAD BLOCK 0.5 STREAMS a b $ $ => -ERR timeout is not an integer or out of range
-             XREAD BLOCK 0 SOON 1 STREAMS a b 0 0 => -ERR syntax error
-             XREAD STREAMS a b block 0 0 0 => *-1
-             SET b text => +OK
-             XREAD BLOCK 0 STREAMS a b $ $ => {WRONG_TYPE}
-             XREAD BLOCK 0 STREAMS b a $ x => {WRONG_TYPE}
-             XREAD BLOCK 0 STREAMS a b x $ => -ERR Invalid stream ID specified as stream command argument"
-        ),
+    let script = format!(
+        "XREAD BLOCK -1 STREAMS a b $ $ => -ERR timeout is negative
+        XREAD BLOCK 0.5 STREAMS a b $ $ => -ERR timeout is not an integer or out of range
+        XREAD BLOCK 0 SOON 1 STREAMS a b 0 0 => -ERR syntax error
+        XREAD STREAMS a b block 0 0 0 => *-1
+        SET b text => +OK
+        XREAD BLOCK 0 STREAMS a b $ $ => {WRONG_TYPE}
+        XREAD BLOCK 0 STREAMS b a $ x => {WRONG_TYPE}
+        XREAD BLOCK 0 STREAMS a b x $ => -ERR Invalid stream ID specified as stream command argument"
     );
+    door.script(client, &script);
 }
 
 #[test]
@@ -158,19 +156,17 @@ fn only_the_timeout_of_a_wait_in_once_is_remembered_as_nothing() {
 fn a_wait_in_once_fails_as_in_one_slot() {
     let (mut door, [client, other]) = Door::atomic(1).with_clients();
     let token = door.open_session(client);
-    door.script(
-        client,
-        &format!(
-            "ONCE a {token} 1 BLPOP b c -1 => -ERR timeout is negative
-             ONCE a {token} 2? BLPOP b c 0 => -ERR value is not an integer or out of range
-             ONCE a {token} 2? XREAD STREAMS b 0 => -ERR value is not an integer or out of range
-             ONCE a {token} 2 XREAD STREAMS b c 0 0 => *-1
-             ONCE a none 3 BLPOP b c 0 => -ERR invalid session: ask for one with SESSION OPEN"
-        ),
+    let script = format!(
+        "ONCE a {token} 1 BLPOP b c -1 => -ERR timeout is negative
+        ONCE a {token} 2? BLPOP b c 0 => -ERR value is not an integer or out of range
+        ONCE a {token} 2? XREAD STREAMS b 0 => -ERR value is not an integer or out of range
+        ONCE a {token} 2 XREAD STREAMS b c 0 0 => *-1
+        ONCE a none 3 BLPOP b c 0 => -ERR invalid session: ask for one with SESSION OPEN"
     );
+    door.script(client, &script);
     assert_eq!(door.say_briefly(client, &format!("ONCE a {token} 3 BLPOP b c 0")), "");
     door.say_briefly(other, &format!("SESSION CLOSE a {token}"));
-    // It learns that at its next renewal.
+    // The blocked command notices the closed session when its wait is next renewed.
     assert!(door.hear_after(client, 1_100).starts_with("-SESSION_EXPIRED"));
 }
 

@@ -1,4 +1,4 @@
-//! A gateway keeps the large collections that its scripts across groups use again and again. `a`, `b` and `c` lie in three groups.
+//! A gateway keeps the large collections that its scripts across groups use again and again. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::ConnectionId;
 
@@ -43,9 +43,7 @@ fn a_cached_collection_is_not_used_after_a_change() {
         changes.map(|change| {
             let client = with_cached_list(&mut door, 1);
             door.call(other, change);
-            let reply = door.call(client, &read);
-            door.pass(3_000);
-            reply
+            door.call_and_pass(client, &read, 3_000)
         })
     });
     assert_eq!(replies.next(), replies.next());

@@ -19,6 +19,11 @@ fn with_large_keys(mut door: Door) -> (Door, ConnectionId) {
     (door, client)
 }
 
+fn copies_after(door: &mut Door, rounds: usize) -> usize {
+    door.pass(rounds);
+    replicas_with_copies(door)
+}
+
 fn replicas_with_copies(door: &Door) -> usize {
     let nodes = door.cluster.ids().into_iter();
     nodes.map(|node| door.cluster.reactor(node).replicas_with_read_copies()).sum()
@@ -35,14 +40,13 @@ fn a_script_leaves_no_copy_however_it_ends() {
         (LIMIT, "-ERR the key has"),
         ("while true do end", "-ERR Script exceeded"),
         (huge, "-ERR"),
-        // It begins again with all slots locked.
+        // `DBSIZE` restarts the script with all slots locked.
         ("return redis.call('dbsize')", ":2"),
         (&format!("redis.call('dbsize') {LIMIT}"), "-ERR the key has"),
     ] {
         let told = door.call(client, &eval(&format!("{WRITES} {end}"), "a b"));
         assert!(told.starts_with(reply), "{end}: {told}");
-        door.pass(QUIET);
-        assert_eq!(replicas_with_copies(&door), 0, "{end}");
+        assert_eq!(copies_after(&mut door, QUIET), 0, "{end}");
     }
 }
 
@@ -67,8 +71,7 @@ fn a_script_that_runs_again_leaves_no_copy_of_its_earlier_runs() {
             door.unstall_after([0, 14, QUIET][step % 3]);
             door.await_replies(client, 1);
             assert_eq!(door.await_replies(other, 1), "$-1");
-            door.pass(QUIET);
-            assert_eq!(replicas_with_copies(&door), 0, "step {step} of {end}");
+            assert_eq!(copies_after(&mut door, QUIET), 0, "step {step} of {end}");
         }
     }
 }
@@ -83,8 +86,7 @@ fn a_script_whose_client_leaves_leaves_no_copy() {
             door.ask_and_pass(client, &eval(&format!("{WRITES} {end}"), "a b"), step);
             seen += replicas_with_copies(&door);
             door.disconnect(client);
-            door.pass(2 * QUIET);
-            assert_eq!(replicas_with_copies(&door), 0, "step {step} of {end}");
+            assert_eq!(copies_after(&mut door, 2 * QUIET), 0, "step {step} of {end}");
         }
     }
     assert!(seen > 0, "no client has left while there was a copy");
@@ -95,15 +97,10 @@ fn an_idle_group_frees_the_copy_of_a_gateway_that_has_died() {
     let (mut door, _) = with_large_keys(three_groups());
     let client = door.connect_to(3);
     door.ask(client, &eval(WRITES, "a b"));
-    assert!((0..100).any(|_| {
-        door.pass(1);
-        replicas_with_copies(&door) > 0
-    }));
+    assert!((0..100).any(|_| copies_after(&mut door, 1) > 0));
     door.kill_gateway(NodeId(3), false);
-    door.pass(25_000);
-    assert!(replicas_with_copies(&door) > 0, "its gateway may only be slow");
-    door.pass(12_000);
-    assert_eq!(replicas_with_copies(&door), 0);
+    assert!(copies_after(&mut door, 25_000) > 0, "its gateway may only be slow");
+    assert_eq!(copies_after(&mut door, 12_000), 0);
 }
 
 #[test]
@@ -123,6 +120,5 @@ fn the_copies_of_a_core_share_one_room() {
     assert!(one.starts_with("-ERR the key has"), "{one}");
     let both = door.call(client, &eval(&source(&["a", "b"]), "a b"));
     assert!(both.starts_with("-OOM"), "{both}");
-    door.pass(QUIET);
-    assert_eq!(replicas_with_copies(&door), 0);
+    assert_eq!(copies_after(&mut door, QUIET), 0);
 }

@@ -1,5 +1,5 @@
-//! Many busy clients of one gateway share commits and locks, and do not suffer from each other. Of three groups, `a`, `b` and `c`
-//! lie in three.
+//! Tests that busy clients of one gateway share commits and locks without delaying each other. In a cluster of three
+//! groups, `a`, `b` and `c` belong to different groups.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::front_door::Door;
 const HOLD: &[u8] = b"\x04\0\0\0HOLD";
 const TAKE: &[u8] = b"\x04\0\0\0TAKE";
 
-/// Rounds within which a batch of strangers counts as late.
+/// The number of rounds after which a batch of unrelated transactions counts as late.
 const LATE: usize = 400;
 
 fn twelve_groups(seed: u64) -> Door {
@@ -59,8 +59,7 @@ fn a_batch_keeps_its_locks_while_another_transaction_ends() {
         format!("MSET {}", lines(0..60, |key| format!("{name}{key} 1")).replace("\r\n", " "))
     };
     let [older, first, second] = [2, 1, 1].map(|node| door.connect_to(node));
-    door.call(first, &wide("x"));
-    door.pass(QUIET);
+    door.call_and_pass(first, &wide("x"), QUIET);
     door.frames.clear();
     door.ask_and_pass(older, "MSET a 0 b 0", 1);
     door.ask(first, &wide("x"));
@@ -157,10 +156,7 @@ fn a_sliding_window_comes_to_travel_whole() {
         let count = sizes[sizes.len() - 1];
         door.ask(client, &lines(sent..sent + count, |key| format!("SET {key} 1")));
         sent += count;
-        let mut rounds = (0..QUIET).map(|_| {
-            door.pass(1);
-            door.heard(client).matches("+OK").count()
-        });
+        let mut rounds = (0..QUIET).map(|_| door.hear_after(client, 1).matches("+OK").count());
         sizes.push(rounds.find(|&count| count > 0).expect("a reply"));
     }
     assert!(sizes.ends_with(&[32; 10]), "{sizes:?}");

@@ -1,5 +1,5 @@
-//! A transaction pays for its groups, and a pipeline's scripts run where their keys are. `a`, `b` and `c` lie in three groups,
-//! and `f` in that of `b`.
+//! Tests that a transaction's cost depends on its number of groups, and that pipelined scripts run in their keys'
+//! groups. `a`, `b` and `c` belong to three groups, and `f` to the group of `b`.
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
@@ -46,22 +46,19 @@ fn pipeline(source: &str, keys: &str) -> String {
 #[test]
 fn each_other_group_gets_one_prepare_and_one_commit() {
     let script = eval("for _, key in ipairs(KEYS) do redis.call('incr', key) end", &keys());
-    let (mut door, client) = Door::atomic_of(3, ClusterVersion::NEWEST).with_client();
-    door.say(client, &mset(0));
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::NEWEST).with_setup(&mset(0));
     assert_eq!(count_steps(&mut door, client, &mset(1)), (2, 2));
     assert_eq!(count_steps(&mut door, client, &script), (2, 2));
     assert_eq!(door.say(client, "MGET key:0 key:1 key:2 key:29"), "*4 $1 2 $1 2 $1 2 $1 2");
 
-    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FIFTH).with_client();
-    door.say(client, &mset(0));
+    let (mut door, client) = Door::atomic_of(3, ClusterVersion::FIFTH).with_setup(&mset(0));
     assert_eq!(count_steps(&mut door, client, &mset(1)), (KEYS - 1, KEYS - 1));
 }
 
 #[test]
 fn clients_share_a_commit_if_they_have_a_group_in_common() {
     let (mut door, clients) = three_groups().with_clients_at([1; 3]);
-    door.call(clients[0], "MSET a 0 b 0 c 0");
-    door.pass(QUIET);
+    door.call_and_pass(clients[0], "MSET a 0 b 0 c 0", QUIET);
     door.frames.clear();
     door.ask(clients[0], "MSET a 1 b 1");
     door.ask(clients[1], "MULTI\r\nINCR f\r\nRPUSH {a}list x y\r\nEXEC");
@@ -98,8 +95,7 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
     let outcomes = STEPS.map(|step| {
         // The new gateway also learns the fence that the last abort has raised.
         let writer = door.connect_to(3);
-        door.call(writer, &mset(0));
-        door.pass(QUIET);
+        door.call_and_pass(writer, &mset(0), QUIET);
         interrupt(&mut door, &mset(1), step);
         door.kill_gateway(NodeId(3), false);
         door.stalled.clear();
@@ -183,8 +179,7 @@ fn a_long_script_of_a_pipeline_runs_at_the_gateway_instead_of_on_every_replica()
     let source =
         "for _ = 1, tonumber(redis.call('get', KEYS[1])) do end return redis.call('incr', KEYS[1])";
     for (turns, is_rehearsed) in [(1_000_000, false), (30_000_000, true)] {
-        door.call(client, &format!("MSET a 0 b {turns} c 0"));
-        door.pass(QUIET);
+        door.call_and_pass(client, &format!("MSET a 0 b {turns} c 0"), QUIET);
         door.frames.clear();
         assert_eq!(door.call(client, &pipeline(source, "a c b")), format!(":1 :1 :{}", turns + 1));
         assert_eq!(door.has_sent(b"\0ASK"), is_rehearsed);
@@ -217,8 +212,7 @@ fn a_leader_answers_the_first_reads_of_a_script_alone_but_not_the_last() {
     let (mut door, [client]) = three_groups().with_clients_at([1]);
     let script = eval("return redis.call('get', 'a') + redis.call('get', 'b')", "a b");
     door.call(client, "MSET a 1 b 1");
-    door.call(client, &script);
-    door.pass(QUIET);
+    door.call_and_pass(client, &script, QUIET);
     isolate_leader(&mut door, "b");
     door.frames.clear();
     door.ask_and_pass(client, &script, QUIET);

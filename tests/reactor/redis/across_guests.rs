@@ -1,14 +1,14 @@
-//! A push of many elements serves the clients that wait across groups in shared rounds. `a`, `b` and `c` lie in three groups.
+//! A push of many elements serves the clients that wait across groups in shared rounds. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
 use super::rivals::{QUIET, STEPS, multi, owner, three_groups, warm_client};
 use crate::front_door::Door;
 
-/// Rounds within which a new waiter stands in its lines.
+/// The number of rounds within which a blocked client has joined the wait queues of its keys.
 const ARRIVAL: usize = 20;
 
-/// The clients block one after the other, with these commands in turn, and at these nodes in turn.
+/// Blocks `count` clients one after another, cycling through the commands `waits` and through `nodes`.
 fn crowd(door: &mut Door, count: usize, waits: &[&str], nodes: &[u64]) -> Vec<ConnectionId> {
     let turns = waits.iter().cycle().zip(nodes.iter().cycle()).take(count);
     let block = |(wait, &node): (&&str, &u64)| {
@@ -19,7 +19,7 @@ fn crowd(door: &mut Door, count: usize, waits: &[&str], nodes: &[u64]) -> Vec<Co
     turns.map(block).collect()
 }
 
-/// A write of these jobs to `b`, of the type that `wait` takes.
+/// Returns a command that adds `count` jobs to `b`, as the data type that `wait` pops from.
 fn push(wait: &str, count: usize) -> String {
     if wait.starts_with("BZ") {
         (0..count).fold("ZADD b".to_owned(), |write, job| format!("{write} {job} job{job}"))
@@ -32,7 +32,7 @@ fn job_in(reply: &str) -> Option<&str> {
     reply.split(' ').find(|word| word.starts_with("job"))
 }
 
-/// The rounds until a push has given each of so many waiters its job, in the order of their arrival.
+/// Returns the rounds that one push takes to serve `count` blocked clients in arrival order.
 fn rounds_to_serve(door: &mut Door, count: usize, waits: &[&str], nodes: &[u64]) -> u64 {
     let (workers, writer) = (crowd(door, count, waits, nodes), door.connect_to(1));
     let since = door.now_ms();
@@ -100,8 +100,7 @@ fn a_guest_takes_nothing_while_an_earlier_key_has_an_element() {
     door.stalled.insert((NodeId(3), leader.expect("it has one")));
     let writer = door.connect_to(1);
     door.call(writer, "RPUSH c urgent");
-    door.call(writer, "RPUSH b x y");
-    door.pass(QUIET);
+    door.call_and_pass(writer, "RPUSH b x y", QUIET);
     assert!(door.has_sent(b"JOIN"));
     door.stalled.clear();
     let replies = [workers[0], workers[1]].map(|it| door.await_replies(it, 1));

@@ -1,4 +1,4 @@
-//! Every way to a key honours its lock, whichever step the transaction has reached.
+//! Tests that every kind of access to a key respects its lock, at every step of a transaction.
 
 use sunstar::base::NodeId;
 use sunstar::wire::client::{OperationKind, Status};
@@ -11,12 +11,11 @@ use crate::front_door::Door;
 const STRINGS: &[&str] = &["MGET a b c f"];
 const LISTS: &[&str] = &["LRANGE b 0 -1", "LRANGE c 0 -1", "LRANGE f 0 -1"];
 
-/// After `first` has run or blocked, `others` meet each step of `stalled`. All must fit a serial order.
+/// Runs `first`, then runs `others` while `stalled` is paused at each of its steps, and asserts serializability.
 fn meet(door: &mut Door, first: &str, stalled: &str, others: &[&str], reads: &[&str]) {
     for step in STEPS {
         let mut recorder = Recorder::new(door, &[1, 2, 3]);
-        recorder.send(0, first);
-        recorder.rest();
+        recorder.send_and_rest(0, first);
         recorder.send(2, stalled);
         recorder.pass(step);
         recorder.door.stall(NodeId(3));
@@ -33,9 +32,9 @@ fn meet(door: &mut Door, first: &str, stalled: &str, others: &[&str], reads: &[&
 #[test]
 fn a_command_meets_a_lock_on_its_second_key() {
     for mut door in doors(3) {
-        for command in
-            ["MGET f b", "MSET f 7 b 7", "DEL f b", "RENAME f b", "choose f b b", "add c b"]
-        {
+        let cases =
+            ["MGET f b", "MSET f 7 b 7", "DEL f b", "RENAME f b", "choose f b b", "add c b"];
+        for command in cases {
             let increments = "MULTI; INCR a; INCR b; EXEC";
             meet(&mut door, "MSET b 10 f 20", increments, &["GET a", command], STRINGS);
         }
@@ -91,8 +90,7 @@ fn an_absent_key_is_locked_too() {
 fn a_read_notices_a_key_that_came_and_went() {
     for mut door in doors(3) {
         let mut recorder = Recorder::new(&mut door, &[1, 2]);
-        recorder.send(0, "SET b 1");
-        recorder.rest();
+        recorder.send_and_rest(0, "SET b 1");
         recorder.send(1, "EXISTS a b");
         // The reader only ever reaches the group that the key is not in.
         for (from, to) in [("b", "a"), ("a", "b")].repeat(3) {
@@ -117,7 +115,7 @@ fn a_key_does_not_expire_under_a_transaction_that_keeps_it() {
             door.call(reader, "SET b 1 PX 40");
             let keeper = interrupt(&mut door, &multi("SET a 1; PERSIST b"), step);
             door.pass(60);
-            // A write beside it gives the group an entry that could remove it.
+            // The write to `f` gives the group a log entry that could expire `b`.
             door.ask(reader, "SET f 1\r\nEXISTS b");
             door.unstall_after(QUIET);
             let (kept, seen) = (door.await_replies(keeper, 4), door.await_replies(reader, 2));

@@ -1,4 +1,4 @@
-//! Commands on the whole keyspace, at one moment. `a`, `b` and `c` lie in three groups.
+//! Tests that commands on the whole keyspace are atomic. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
@@ -11,13 +11,11 @@ const REPLACE: &str = "MULTI\r\nFLUSHDB\r\nDECR a\r\nINCR b\r\nRPUSH c x\r\nEXEC
 #[test]
 fn they_take_their_places_in_transactions_and_scripts() {
     let (mut door, client) = Door::atomic(1).with_client();
-    // The empty key lies in slot 0, where such work has its home.
+    // The empty key belongs to slot 0, which is the primary slot of keyspace-wide transactions.
     door.say(client, "MSET a 1 b 2 c 3 \"\" 4");
-    let reply = door.say(
-        client,
-        "MULTI\r\nDBSIZE\r\nSWAPDB 0 1\r\nDBSIZE\r\nSET b 5\r\nKEYS *\r\nRANDOMKEY\r\nFLUSHDB\r\nGET b\r\n\
-         SELECT 1\r\nMGET a b\r\nFLUSHDB NOW\r\nSWAPDB 0 16\r\nEXEC",
-    );
+    let commands = "MULTI\r\nDBSIZE\r\nSWAPDB 0 1\r\nDBSIZE\r\nSET b 5\r\nKEYS *\r\nRANDOMKEY\r\nFLUSHDB\r\nGET b\r\n\
+         SELECT 1\r\nMGET a b\r\nFLUSHDB NOW\r\nSWAPDB 0 16\r\nEXEC";
+    let reply = door.say(client, commands);
     let expected = "*12 :4 +OK :0 +OK *1 $1 b $1 b +OK $-1 +OK *2 $1 1 $1 2 -ERR syntax error \
                     -ERR DB index is out of range";
     assert!(reply.ends_with(expected), "{reply}");
@@ -27,9 +25,7 @@ fn they_take_their_places_in_transactions_and_scripts() {
     let purge = "local keys = redis.call('keys', '[ab]') \
                  for _, key in ipairs(keys) do redis.call('del', key) end return redis.call('dbsize')";
     assert_eq!(door.say(client, &format!("EVAL \"{purge}\" 0")), ":2");
-    door.script(
-        client,
-        "SWAPDB 1 2 => +OK
+    let script = "SWAPDB 1 2 => +OK
          DBSIZE => :0
          SET a 1 => +OK
          SELECT 2 => +OK
@@ -38,14 +34,14 @@ fn they_take_their_places_in_transactions_and_scripts() {
          SELECT 1 => +OK
          GET a => $1 1
          FLUSHALL ASYNC => +OK
-         GET a => $-1",
-    );
+         GET a => $-1";
+    door.script(client, script);
 }
 
 #[test]
 fn in_once_they_are_executed_once() {
     let (mut door, client) = Door::atomic(1).with_client();
-    let session = door.say(client, "SESSION OPEN");
+    let token = door.open_session(client);
     let script = "SELECT 1 => +OK
          MSET a 1 b 1 c 1 => +OK
          ONCE b TOKEN 1 SWAPDB 1 2 => +OK
@@ -67,7 +63,7 @@ fn in_once_they_are_executed_once() {
          ONCE b TOKEN 5 FLUSHALL ASYNC => +OK
          ONCE b TOKEN 1 SWAPDB 1 2 => +OK
          KEYS * => *1 $1 c";
-    door.script(client, &script.replace("TOKEN", session.rsplit(' ').next().expect("a token")));
+    door.script(client, &script.replace("TOKEN", &token));
 }
 
 #[test]
@@ -88,8 +84,7 @@ fn a_swap_in_once_whose_gateway_dies_at_any_step_is_repeated_safely() {
 fn a_script_swaps_databases_from_version_4_on() {
     let swap = "EVAL \"redis.call('set', 'c', 3) redis.call('swapdb', 0, 1) redis.call('set', 'b', 4) \
                 return redis.call('exists', 'a', 'b', 'c')\" 0";
-    let (mut door, client) = Door::atomic(1).with_client();
-    door.say(client, "MSET a 1 b 2");
+    let (mut door, client) = Door::atomic(1).with_setup("MSET a 1 b 2");
     assert_eq!(door.say(client, &format!("{swap}\r\nMGET a b c")), ":1 *3 $-1 $1 4 $-1");
     assert_eq!(door.say(client, "SELECT 1\r\nMGET a b c"), "+OK *3 $1 1 $1 2 $1 3");
 
@@ -112,8 +107,7 @@ fn a_watched_key_stops_a_flush_and_a_flush_stops_a_watcher() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_flushed_or_nothing() {
     let outcomes = (0..36).step_by(4).map(|rounds| {
-        let (mut door, client) = Door::atomic(3).with_client();
-        door.say(client, &format!("{TRANSFER}\r\n{TRANSFER}"));
+        let (mut door, client) = Door::atomic(3).with_setup(&format!("{TRANSFER}\r\n{TRANSFER}"));
         door.ask_and_pass(client, REPLACE, rounds);
         door.restart(rounds % 8 == 0);
         outcome(&mut door)
@@ -168,8 +162,7 @@ fn a_script_adds_up_the_replies_of_many_keys_in_a_few_rounds() {
 
 #[test]
 fn a_transaction_that_only_counts_keys_holds_nothing() {
-    let (mut door, client) = Door::atomic(1).with_client();
-    door.say(client, "SET a 1");
+    let (mut door, client) = Door::atomic(1).with_setup("SET a 1");
     let reply = door.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
     assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");
     assert_eq!(door.gateway.cross_group_totals().committed, 0);

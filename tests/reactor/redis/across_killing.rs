@@ -1,4 +1,4 @@
-//! `SCRIPT KILL` and scripts that their gateway runs on copies. `a`, `b` and `c` lie in three groups.
+//! `SCRIPT KILL` and scripts that their gateway runs on copies. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::ConnectionId;
 
@@ -78,8 +78,7 @@ fn the_calls_that_share_a_commit_with_a_runaway_are_executed_once() {
     let counting = eval("redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "a b");
     let runaway = eval(&format!("if ARGV[1] then return end {ENDLESS}"), "a b");
     // The gateway gets to know both scripts, so that their next calls wait for nothing but the first one's commit.
-    door.call(first, &format!("{counting}\r\n{runaway} returns"));
-    door.pass(QUIET);
+    door.call_and_pass(first, &format!("{counting}\r\n{runaway} returns"), QUIET);
     door.ask_and_pass(first, &counting, 1);
     for (client, script) in [(before, &counting), (runner, &runaway), (behind, &counting)] {
         door.ask(client, script);

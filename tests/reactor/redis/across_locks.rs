@@ -1,4 +1,4 @@
-//! Who waits for a transaction across groups, in which order, and for how long.
+//! Tests which commands wait for the locks of a cross-group transaction, in which order, and for how long.
 
 use sunstar::base::{GroupId, NodeId};
 
@@ -81,8 +81,7 @@ fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
             let clients = [warm_client(&mut door, 3), door.connect_to(3)];
             door.ask(clients[0], &multi(&WRITES.replace('#', &format!("whole{step}"))));
             let pipeline = WRITES.replace('#', &format!("piped{step}")).replace("; ", "\r\n");
-            door.ask(clients[1], &pipeline);
-            door.pass(step);
+            door.ask_and_pass(clients[1], &pipeline, step);
             door.kill_gateway(NodeId(3), step % 2 == 0);
             door.pass(5);
             let commands = "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c";

@@ -1,4 +1,4 @@
-//! Work across groups on a node whose memory is full. `a`, `b` and `c` lie in three groups.
+//! Work across groups on a node whose memory is full. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ConnectionId, NodeId};
 
@@ -56,7 +56,7 @@ fn a_removal_whose_gateway_dies_leaves_nothing_held() {
 fn a_gateway_collects_no_more_replies_than_its_budget_holds() {
     let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SETRANGE a 900000 x\r\nSETRANGE b 900000 x\r\nSETRANGE c 900000 x");
-    // Other cores hold all of it.
+    // Other cores use the whole memory budget.
     door.gateway.sync_memory_usage(1 << 30);
     let reads = "GET a\r\nGET b\r\nGET c\r\n".repeat(2);
     for request in ["MGET a a b b c c".to_owned(), format!("MULTI\r\nSET d 1\r\n{reads}EXEC")] {

@@ -1,4 +1,4 @@
-//! The order of pipelined commands on keys of several groups. `a`, `b` and `c` lie in three.
+//! The order of pipelined commands on keys of several groups. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, Slot};
 
@@ -17,6 +17,14 @@ fn pipelining(door: &mut Door, number: u64) -> ConnectionId {
     client
 }
 
+/// Starts one node and connects clients 1 to `N`, of which client `number` is set up by `pipelining`.
+fn door_with_pipelining<const N: usize>(number: u64) -> (Door, [ConnectionId; N]) {
+    let mut door = Door::atomic(1);
+    let mut connect = |id| if id == number { pipelining(&mut door, id) } else { door.connect(id) };
+    let clients = std::array::from_fn(|index| connect(index as u64 + 1));
+    (door, clients)
+}
+
 pub(super) fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> String) -> String {
     numbers.map(line).collect::<Vec<_>>().join("\r\n")
 }
@@ -24,9 +32,8 @@ pub(super) fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> Str
 #[test]
 fn a_command_waits_for_an_earlier_one_whose_slot_is_held() {
     for (is_ordered, seen) in [(false, "$1 1"), (true, "$-1")] {
-        for commands in
-            ["SET b 1\r\nSET c 1", "SET d 1\r\nSET e 1\r\nSET b 1\r\nSET c 1\r\nSET f 1"]
-        {
+        let cases = ["SET b 1\r\nSET c 1", "SET d 1\r\nSET e 1\r\nSET b 1\r\nSET c 1\r\nSET f 1"];
+        for commands in cases {
             let mut door = Door::atomic(1);
             if !is_ordered {
                 door.gateway.relax_pipeline_order();
@@ -46,8 +53,7 @@ fn a_command_waits_for_an_earlier_one_whose_slot_is_held() {
 
 #[test]
 fn whoever_has_seen_a_later_write_waits_for_the_earlier_one() {
-    let mut door = Door::atomic(1);
-    let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+    let (mut door, [writer, reader]) = door_with_pipelining(1);
     door.lost = Some(LATE);
     door.say_briefly(writer, WRITES);
     assert_eq!(door.say_briefly(reader, "GET c"), "$1 1");
@@ -59,8 +65,7 @@ fn whoever_has_seen_a_later_write_waits_for_the_earlier_one() {
 
 #[test]
 fn a_command_whose_lock_has_lapsed_does_not_run() {
-    let mut door = Door::atomic(1);
-    let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+    let (mut door, [writer, reader]) = door_with_pipelining(1);
     door.lost = Some(LATE);
     door.ask_and_pass(writer, WRITES, 2_200);
     assert_eq!(door.say_briefly(reader, "GET c\r\nGET b"), "$1 1 $-1");
@@ -71,8 +76,7 @@ fn a_command_whose_lock_has_lapsed_does_not_run() {
 
 #[test]
 fn the_locks_of_a_dead_gateway_lapse_and_leave_nothing() {
-    let mut door = Door::atomic(1);
-    let writer = pipelining(&mut door, 1);
+    let (mut door, [writer]) = door_with_pipelining(1);
     door.deaf_after = Some(TAKE);
     door.say_briefly(writer, WRITES);
     door.deaf_after = None;
@@ -85,8 +89,7 @@ fn the_locks_of_a_dead_gateway_lapse_and_leave_nothing() {
 
 #[test]
 fn a_locked_slot_stays_and_a_flush_waits() {
-    let mut door = Door::atomic(1);
-    let (writer, other) = (pipelining(&mut door, 1), door.connect(2));
+    let (mut door, [writer, other]) = door_with_pipelining(1);
     door.say(other, "SET b late");
     door.lost = Some(b"\x07\0\0\0RELEASE");
     door.say_briefly(writer, WRITES);
@@ -104,8 +107,7 @@ fn a_locked_slot_stays_and_a_flush_waits() {
 
 #[test]
 fn reads_behind_one_that_has_found_a_new_value_are_repeated() {
-    let mut door = Door::atomic(1);
-    let (holder, reader, writer) = (door.connect(1), pipelining(&mut door, 2), door.connect(3));
+    let (mut door, [holder, reader, writer]) = door_with_pipelining(2);
     door.lost = Some(b"\x03\0\0\0RUN");
     door.say_briefly(holder, "MSET a 0 b 0");
     // `c` is read at once, and `b` only after `c` has been written.
@@ -117,8 +119,7 @@ fn reads_behind_one_that_has_found_a_new_value_are_repeated() {
 
 #[test]
 fn long_pipelines_take_a_few_rounds() {
-    let mut door = Door::atomic(1);
-    let client = pipelining(&mut door, 1);
+    let (mut door, [client]) = door_with_pipelining(1);
     let (round, _) = door.time(client, "SET a 1\r\nSET b 1");
     let script = "EVAL \"return redis.call('incr', KEYS[1])\" 1";
     for _ in 0..20 {
@@ -141,8 +142,7 @@ fn long_pipelines_take_a_few_rounds() {
 
 #[test]
 fn short_pipelines_reads_and_single_slots_lock_nothing() {
-    let mut door = Door::atomic(1);
-    let client = pipelining(&mut door, 1);
+    let (mut door, [client]) = door_with_pipelining(1);
     door.say(client, "HSET a f v\r\nRPUSH b x\r\nGET c");
     door.say(client, &lines(0..100, |number| format!("GET k{number}")));
     door.say(client, &lines(0..100, |number| format!("SET {{a}}{number} 1")));
@@ -169,8 +169,7 @@ fn pipelines_that_share_a_lock_have_one_order_in_all_groups() {
 
 #[test]
 fn a_group_that_does_not_answer_costs_a_pipeline_one_wait() {
-    let mut door = Door::atomic(1);
-    let (client, other) = (pipelining(&mut door, 1), door.connect(2));
+    let (mut door, [client, other]) = door_with_pipelining(1);
     door.lost = Some(LATE);
     let commands = lines(0..30, |number| format!("SET {{b}}{number} late\r\nSET {{c}}{number} 1"));
     door.ask_and_pass(client, &format!("{commands}\r\nSET {{b}} late\r\nSET a 1"), 500);
@@ -215,8 +214,7 @@ fn two_gateways_lock_different_keys_of_a_slot_but_not_the_same_key() {
 #[test]
 fn a_survey_waits_for_a_pipeline_that_has_begun_to_take_effect() {
     for survey in ["DBSIZE", "KEYS *", "SCAN 0 COUNT 100"] {
-        let mut door = Door::atomic(1);
-        let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
+        let (mut door, [writer, reader]) = door_with_pipelining(1);
         door.lost = Some(LATE);
         door.say_briefly(writer, WRITES);
         assert_eq!(door.say_briefly(reader, survey), "");
@@ -227,8 +225,7 @@ fn a_survey_waits_for_a_pipeline_that_has_begun_to_take_effect() {
 
 #[test]
 fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
-    let mut door = Door::atomic(1);
-    let (holder, reader, writer) = (door.connect(1), pipelining(&mut door, 2), door.connect(3));
+    let (mut door, [holder, reader, writer]) = door_with_pipelining(2);
     door.lost = Some(b"\x03\0\0\0RUN");
     door.say_briefly(holder, "MSET a 0 b 0");
     let before = door.gateway.totals();
@@ -250,11 +247,10 @@ fn pipelines_and_surveys_work_before_the_groups_know_locks() {
     }
 }
 
-/// The simulator shrinks pieces in the middle of a run.
+/// The simulator lowers the chunk size in the middle of a run.
 #[test]
 fn a_deferred_command_does_not_become_a_long_one_that_others_overtake() {
-    let mut door = Door::atomic(1);
-    let client = pipelining(&mut door, 1);
+    let (mut door, [client]) = door_with_pipelining(1);
     door.ask(client, &format!("SET a 1\r\nAPPEND b {}\r\nAPPEND b y", "x".repeat(300)));
     door.gateway.set_chunk_limits(200, 64);
     assert_eq!(door.hear_all(client), "+OK :300 :301");

@@ -1,4 +1,4 @@
-//! Pops that name queues of several groups. `a` and `b` lie in two.
+//! Pops that name queues of several groups. `a` and `b` belong to two groups.
 
 use crate::front_door::Door;
 
@@ -19,7 +19,7 @@ fn no_pop_passes_over_a_queue_that_was_filled_with_the_later_one() {
     for (pop, push) in POPS {
         let fill =
             format!("MULTI\r\n{}\r\n{}\r\nEXEC", push.replace('#', "a"), push.replace('#', "b"));
-        // The transaction meets each step of the first look, and of the next one.
+        // The transaction races with each step of the pop's first check of its keys, and of the next check.
         let early = (0..6).map(|lead| (lead, [(writer, &fill[..]), (worker, pop)]));
         let late = (0..6).chain(45..70).map(|lead| (lead, [(worker, pop), (writer, &fill[..])]));
         for (lead, [first, second]) in early.chain(late) {
@@ -49,8 +49,7 @@ fn workers_share_their_rounds_and_go_on_to_the_next_queue() {
 
 #[test]
 fn an_element_of_a_later_queue_goes_back_if_its_client_has_left() {
-    let (mut door, other) = Door::atomic(1).with_client();
-    door.say(other, "RPUSH b x y z");
+    let (mut door, other) = Door::atomic(1).with_setup("RPUSH b x y z");
     for pop in ["BLPOP a b 0", "BLMPOP 0 2 a b RIGHT COUNT 2"] {
         for rounds in 0..20 {
             let worker = door.connect(2);
@@ -65,8 +64,7 @@ fn an_element_of_a_later_queue_goes_back_if_its_client_has_left() {
 
 #[test]
 fn a_pop_whose_outcome_is_unknown_ends_its_connection_without_an_error() {
-    let (mut door, worker) = Door::atomic(1).with_client();
-    door.say(worker, "RPUSH b x");
+    let (mut door, worker) = Door::atomic(1).with_setup("RPUSH b x");
     door.lost = Some(b"TRYHOLD");
     door.ask_and_pass(worker, "BLPOP a b 0", 6_000);
     assert_eq!((door.heard(worker), door.closed), (String::new(), vec![worker]));
@@ -78,7 +76,7 @@ fn a_busy_worker_needs_no_look_and_still_takes_the_first_queue_first() {
     let (worker, pop) = (door.connect(1), "BLPOP a b c 0.001");
     door.say(worker, "RPUSH b 1 2 3\r\nRPUSH c 4");
     assert_eq!(door.say(worker, pop), "*2 $1 b $1 1");
-    // A look would ask for this key too.
+    // A preliminary check of the queues would also read this key.
     door.lost = Some(b"unasked");
     assert_eq!(door.say_within(worker, "BLPOP a b unasked 0", 40), "*2 $1 b $1 2");
     door.lost = None;

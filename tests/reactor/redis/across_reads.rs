@@ -1,4 +1,4 @@
-//! Reads that take many calls: of all keys, or of very many. `a`, `b` and `c` lie in three groups.
+//! Reads that take many calls: of all keys, or of very many. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::ClusterVersion;
 
@@ -25,8 +25,7 @@ fn check_renames(door: &mut Door, read: &str, expected: &[&str]) {
 #[test]
 fn a_key_that_changes_groups_is_seen_once() {
     for (read, expected) in [("KEYS *", &["*1 $1 a", "*1 $1 b"][..]), ("DBSIZE", &[":1"])] {
-        let (mut door, client) = Door::atomic(1).with_client();
-        door.say(client, "SET a 1");
+        let (mut door, _) = Door::atomic(1).with_setup("SET a 1");
         check_renames(&mut door, read, expected);
     }
 }

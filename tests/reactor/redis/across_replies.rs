@@ -1,4 +1,4 @@
-//! Large replies of transactions across groups stay out of the log. `a`, `b` and `c` lie in three groups.
+//! Large replies of transactions across groups stay out of the log. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, ConnectionId};
 

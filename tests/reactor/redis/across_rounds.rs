@@ -1,4 +1,4 @@
-//! How many rounds of the log a client waits for when its keys are in several groups. `a`, `b` and `c` lie in three.
+//! How many rounds of the log a client waits for when its keys are in several groups. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ConnectionId, Slot};
 
@@ -9,7 +9,7 @@ const FETCH: &str = "EVAL \"redis.call('zadd', 'a', 1, 'w') local n = 0 \
     for i = 1, 10 do local id = redis.call('lpop', 'b') if not id then break end \
     n = n + redis.call('sadd', 'c', id) end return n\"";
 
-/// The reply to a command, and how often the gateway has sent writes and reads and waited for them before it.
+/// Returns a command's reply, and the numbers of write and read round trips that the gateway made for it.
 fn count_both(door: &mut Door, client: ConnectionId, command: &str) -> (String, usize, usize) {
     door.frames.clear();
     door.ask(client, command);
@@ -34,10 +34,9 @@ fn count(door: &mut Door, client: ConnectionId, command: &str) -> (String, usize
     (heard, writes)
 }
 
-/// A gateway that has its sessions.
+/// Starts a gateway, opens its sessions, and runs `commands`.
 fn door_after(commands: &[&str]) -> (Door, ConnectionId) {
-    let (mut door, client) = Door::atomic(3).with_client();
-    door.say(client, "DEL a b c\r\nDEL b a c");
+    let (mut door, client) = Door::atomic(3).with_setup("DEL a b c\r\nDEL b a c");
     for command in commands {
         door.say(client, command);
     }

@@ -1,4 +1,4 @@
-//! Scripts on keys of several groups, which their gateway runs on copies. `a`, `b` and `c` lie in three groups.
+//! Scripts on keys of several groups, which their gateway runs on copies. `a`, `b` and `c` belong to three groups.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +26,11 @@ pub(super) fn fill(door: &mut Door, client: ConnectionId, name: &str, key: &str,
     assert_eq!(door.call(client, &eval(&source, key)), "$-1");
 }
 
-/// The replies to a command of the third node and to one that comes after each number of its rounds.
-fn races(setup: &str, [first, second]: [&str; 2]) -> Vec<[String; 2]> {
+/// Returns the distinct replies to `first` and `second`, for each step at which `first` can be stalled while `second` runs.
+fn races(setup: &str, [first, second]: [&str; 2]) -> BTreeSet<[String; 2]> {
     let (mut door, [other]) = three_groups().with_clients_at([1]);
     let race = |step| {
-        door.call(other, setup);
-        door.pass(QUIET);
+        door.call_and_pass(other, setup, QUIET);
         let client = interrupt(&mut door, first, step);
         door.ask(other, second);
         door.unstall_after(QUIET);
@@ -79,8 +78,7 @@ fn a_key_that_was_only_read_stays_as_it_was_until_the_commit() {
             );
             eval(&source, keys)
         };
-        let outcomes: BTreeSet<_> =
-            races("DEL a b", [&unless("a", "b"), &unless("b", "a")]).into_iter().collect();
+        let outcomes = races("DEL a b", [&unless("a", "b"), &unless("b", "a")]);
         assert_eq!(Vec::from_iter(outcomes), [[":0", ":1"], [":1", ":0"]]);
     }
 }
@@ -91,8 +89,7 @@ fn reads_see_one_moment() {
         let source =
             "return redis.call('get', 'a') .. redis.call('get', 'b') .. redis.call('get', 'c')";
         let read = eval(source, keys).replace("EVAL", "EVAL_RO");
-        let seen: BTreeSet<_> =
-            races("MSET a 0 b 0 c 0", [&read, "MSET a 1 b 1 c 1"]).into_iter().collect();
+        let seen = races("MSET a 0 b 0 c 0", [&read, "MSET a 1 b 1 c 1"]);
         assert_eq!(Vec::from_iter(seen), [["$3 000", "+OK"], ["$3 111", "+OK"]]);
     }
 }
@@ -114,19 +111,16 @@ fn a_large_value_that_changes_meanwhile_is_used_as_it_is_at_the_commit() {
         return redis.call('incrby', 'a', n)";
     let setup =
         eval("redis.call('del', 'a', 'b') for i = 1, 3000 do redis.call('rpush', 'b', i) end", "b");
-    let outcomes: BTreeSet<_> =
-        races(&setup, [&eval(source, "a b"), "RPUSH b 7"]).into_iter().collect();
+    let outcomes = races(&setup, [&eval(source, "a b"), "RPUSH b 7"]);
     assert_eq!(Vec::from_iter(outcomes), [[":3000", ":3001"], [":7", ":3001"]]);
 }
 
 #[test]
 fn a_script_gets_through_although_its_keys_change_all_the_time() {
     let mut door = three_groups();
-    let mut writers: Vec<_> = ["a", "b", "c", "a", "b", "c"]
-        .iter()
-        .zip((1..=3).cycle())
-        .map(|(key, node)| Repeater::start(&mut door, node, &format!("INCR {key}")))
-        .collect();
+    let keys = ["a", "b", "c", "a", "b", "c"].iter().zip((1..=3).cycle());
+    let mut writers: Vec<_> =
+        keys.map(|(key, node)| Repeater::start(&mut door, node, &format!("INCR {key}"))).collect();
     let source = "return redis.call('get', 'a') + redis.call('get', 'b') + redis.call('get', 'c')";
     repeat(&mut door, &mut writers, QUIET);
     for source in [source.to_owned(), format!("redis.call('incr', 'f') {source}")] {
@@ -143,10 +137,8 @@ fn a_loop_over_a_large_value_takes_few_rounds() {
     let (mut door, [client]) = three_groups().with_clients_at([1]);
     fill(&mut door, client, "RPUSH", "b", 20_000);
     door.frames.clear();
-    assert_eq!(
-        door.call(client, &eval("return redis.call('set', 'a', redis.call('lpop', 'b'))", "a b")),
-        "+OK"
-    );
+    let pop_one = eval("return redis.call('set', 'a', redis.call('lpop', 'b'))", "a b");
+    assert_eq!(door.call(client, &pop_one), "+OK");
     assert_eq!(door.count_sent(b"\0PART"), 0, "one command is not worth fetching it");
     let source = "local sum = 0 for i = 1, math.huge do local n = redis.call('lpop', 'b') \
         if not n then return sum end sum = sum + n redis.call('sadd', 'c', n) end";
@@ -193,9 +185,8 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
 
 #[test]
 fn an_endless_script_ends_and_changes_nothing() {
-    let mut door = three_groups();
+    let (mut door, [client]) = three_groups().with_clients_at([1]);
     door.cluster.set_limits(Limits { work_max: 200_000, ..Limits::STANDARD });
-    let client = door.connect_to(1);
     for body in [
         "redis.call('incr', 'b')",
         "redis.call('incr', i)",
@@ -227,9 +218,8 @@ fn a_script_under_once_runs_once_whichever_gateways_get_it() {
 fn a_transaction_with_a_script_heeds_its_watched_keys() {
     for (mut door, [client, other]) in doors_with_clients(3, [1, 2]) {
         let work = multi(&format!("INCR a; {}", eval("return redis.call('incr', 'b')", "")));
-        for (change, reply) in
-            [("GET c", "*2 :1 :1"), ("SET c 1\r\nDEL c", "*-1"), ("INCR b", "*-1")]
-        {
+        let cases = [("GET c", "*2 :1 :1"), ("SET c 1\r\nDEL c", "*-1"), ("INCR b", "*-1")];
+        for (change, reply) in cases {
             door.call(client, "WATCH b c");
             door.call(other, change);
             assert!(door.call(client, &work).ends_with(reply), "{change}");
@@ -248,10 +238,8 @@ fn pipelined_scripts_keep_their_order_whichever_keys_they_use() {
     assert!(door.now_ms() - since < 300, "they share their rounds: {} ms", door.now_ms() - since);
     assert_eq!(integers(&replies), (1..=300).collect::<Vec<_>>());
     let messages = door.await_replies(subscriber, 300);
-    assert!(
-        messages.split(' ').filter_map(|word| word.parse::<i64>().ok()).eq(1..=300),
-        "{messages}"
-    );
+    let in_order = messages.split(' ').filter_map(|word| word.parse::<i64>().ok()).eq(1..=300);
+    assert!(in_order, "{messages}");
 }
 
 #[test]
@@ -317,7 +305,7 @@ fn commands_on_the_whole_keyspace_see_what_their_script_has_written() {
     }
 }
 
-/// A client of the third node that caches.
+/// Connects a client with client-side caching to the third node.
 fn caching(door: &mut Door) -> ConnectionId {
     let client = warm_client(door, 3);
     door.call(client, "HELLO 3\r\nCLIENT TRACKING ON");
@@ -330,9 +318,9 @@ fn the_keys_that_a_script_has_read_are_tracked() {
     for mut door in doors(3) {
         let (client, writer) = (caching(&mut door), door.connect_to(1));
         let script = eval("redis.call('get', 'b') redis.call('llen', 'f') return 1", "b c");
-        for call in
-            [script.replace("EVAL", "EVAL_RO"), multi(&script), script.replace("2 b c", "1 b")]
-        {
+        let cases =
+            [script.replace("EVAL", "EVAL_RO"), multi(&script), script.replace("2 b c", "1 b")];
+        for call in cases {
             assert!(door.call(client, &call).ends_with(":1"));
             door.call(writer, "SET c 1\r\nRPUSH f 1");
             assert_eq!(door.hear_after(client, 200), ">2 $10 invalidate *1 $1 f", "{call}");
@@ -351,12 +339,10 @@ fn a_key_that_changes_while_its_script_is_in_flight_is_invalidated() {
             door.stall(NodeId(3));
             door.ask(writer, &format!("SET b new{step}"));
             door.unstall_after(200);
-            door.pass(200);
-            let heard = door.heard(client);
-            assert!(
-                heard.contains(&format!("new{step}")) || heard.ends_with("invalidate *1 $1 b"),
-                "{heard}"
-            );
+            let heard = door.hear_after(client, 200);
+            let is_fresh =
+                heard.contains(&format!("new{step}")) || heard.ends_with("invalidate *1 $1 b");
+            assert!(is_fresh, "{heard}");
             door.disconnect(client);
         }
     }

@@ -1,9 +1,9 @@
-//! Pipelines share their rounds, and work on different keys of the same slots does not take turns.
+//! Tests that pipelined commands share round trips, and that different keys of one slot do not block each other.
 
 use super::across_pipelines::lines;
 use super::rivals::{Repeater, doors, doors_with_clients, entries, multi, repeat};
 
-/// A hundred commands may take what ten take one by one. `#` is the number of each.
+/// Asserts that 100 pipelined commands cost at most as much as 10 single ones. `#` is each command's number.
 fn assert_shares_rounds(pattern: &str, reply: &str) {
     for (mut door, [client]) in doors_with_clients(1, [1]) {
         let mut cost = |commands: &str| {
@@ -16,10 +16,8 @@ fn assert_shares_rounds(pattern: &str, reply: &str) {
         let (ms, entries, replies) = cost(&numbered(pattern));
         assert_eq!(replies, numbered(reply).replace("\r\n", " "));
         assert!(ms <= 10 * one_ms, "{pattern}: {ms} ms, and {one_ms} for one command");
-        assert!(
-            entries <= 10 * one_entries,
-            "{pattern}: {entries} entries, and {one_entries} for one command"
-        );
+        let is_shared = entries <= 10 * one_entries;
+        assert!(is_shared, "{pattern}: {entries} entries, and {one_entries} for one command");
     }
 }
 

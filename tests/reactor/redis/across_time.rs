@@ -1,4 +1,4 @@
-//! A transaction has one time and one series of random draws, whenever each group gets to its part.
+//! Tests that a transaction sees one time and one random sequence, whenever each group executes its part.
 
 use sunstar::base::NodeId;
 
@@ -7,8 +7,7 @@ use super::rivals::{
 };
 use crate::front_door::Door;
 
-/// Five groups, and some nodes whose clocks are so many milliseconds ahead. Nodes 4 and 5 together set the date for `c`, but
-/// not for `f`.
+/// Starts five groups, with the clocks of `nodes` ahead by `ms`. Nodes 4 and 5 together set the date of `c`, not of `f`.
 pub(super) fn skewed(nodes: &[u64], ms: u32) -> Door {
     let mut cluster = cluster(5, 5);
     cluster.wall_ahead.extend(nodes.iter().map(|&node| (NodeId(node), (1_000 * ms).into())));
@@ -59,10 +58,8 @@ fn a_group_whose_date_is_far_off_gives_its_keys_their_lifetimes() {
         let client = door.connect_to(node);
         door.call(client, &multi(&format!("SET {one} 1 PX 9000; SET {other} 1 PX 9000")));
         let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
-        assert!(
-            left.len() == 2 && left.iter().all(|ms| (8_900..=9_000).contains(ms)),
-            "node {node}: {left:?}"
-        );
+        let are_on_time = left.len() == 2 && left.iter().all(|ms| (8_900..=9_000).contains(ms));
+        assert!(are_on_time, "node {node}: {left:?}");
     }
 }
 
@@ -112,9 +109,8 @@ fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
                 "DEL {one} {other} {{{other}}}log; SADD {other} 1 2 3 4 5 6 7 8 9; SPOP {other}; XADD {{{other}}}log * f v"
             );
             let reply = door.call(client, &multi(&writes));
-            let [.., member, _, id] = reply.split(' ').collect::<Vec<_>>()[..] else {
-                panic!("{reply}")
-            };
+            let words: Vec<_> = reply.split(' ').collect();
+            let [.., member, _, id] = words[..] else { panic!("{reply}") };
             let checks =
                 format!("SCARD {other}\r\nSISMEMBER {other} {member}\r\nXDEL {{{other}}}log {id}");
             assert_eq!(door.call(client, &checks), ":8 :0 :1", "{reply}");

@@ -1,4 +1,4 @@
-//! Commands that take whole values from one group to another. `a`, `b` and `c` lie in three groups.
+//! Commands that take whole values from one group to another. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
@@ -7,14 +7,14 @@ use super::across_time::{integers, skewed};
 use super::rivals::{QUIET, doors, doors_with_clients, entries, interrupt, three_groups};
 use crate::front_door::Door;
 
-/// So many elements are several parts.
+/// An element count at which a value is transferred in several chunks.
 const MANY: usize = 60_000;
 
 fn state_bytes(door: &Door) -> u64 {
     door.cluster.nodes[&NodeId(1)].reactor.memory_usage().state_bytes
 }
 
-/// A hash of what `DUMP` tells, and the date of expiry.
+/// Returns the hash of a key's `DUMP` and its expiry time.
 fn outline(door: &mut Door, client: ConnectionId, key: &str) -> String {
     let source =
         "return {redis.sha1hex(redis.call('dump', KEYS[1])), redis.call('pexpiretime', KEYS[1])}";
@@ -103,13 +103,11 @@ fn fields_keep_their_lifetimes_in_a_group_whose_date_is_far_off() {
     let (mut door, [client]) = skewed(&[4, 5], 120_000).with_clients_at([1]);
     for (from, to) in [("f", "c"), ("c", "f")] {
         fill(&mut door, client, "HSET", from, MANY);
-        door.call(
-            client,
-            &format!("HEXPIRE {from} 60 FIELDS 1 7\r\nEXPIRE {from} 90\r\nRENAME {from} {to}"),
-        );
-        let left = integers(
-            &door.call(client, &format!("HTTL {to} FIELDS 2 7 8\r\nTTL {to}\r\nDEL {to}")),
-        );
+        let rename =
+            format!("HEXPIRE {from} 60 FIELDS 1 7\r\nEXPIRE {from} 90\r\nRENAME {from} {to}");
+        door.call(client, &rename);
+        let replies = door.call(client, &format!("HTTL {to} FIELDS 2 7 8\r\nTTL {to}\r\nDEL {to}"));
+        let left = integers(&replies);
         assert!(matches!(left[..], [59 | 60, -1, 89 | 90, 1]), "{left:?}");
     }
 }
@@ -123,14 +121,12 @@ fn an_intersection_costs_by_its_smallest_source_and_writes_no_log() {
     door.pass(QUIET);
     let before = entries(&door);
     door.frames.clear();
-    door.script(
-        client,
-        "SINTERCARD 2 b a => :2
+    let script = "SINTERCARD 2 b a => :2
          SDIFF a b => *1 $6 nobody
          ZINTER 3 c a b WEIGHTS 2 1 1 WITHSCORES => *4 $1 5 $2 12 $1 6 $2 14
          SINTER a c => -WRONGTYPE Operation against a key holding the wrong kind of value
-         SINTER d b => *0",
-    );
+         SINTER d b => *0";
+    door.script(client, script);
     assert_eq!((entries(&door), door.count_sent(b"\0PART")), (before, 0));
     assert_eq!(door.call(client, "ZRANGESTORE d c 0 1\r\nZRANGE d 0 -1"), ":2 *2 $1 1 $1 2");
     assert_eq!(door.count_sent(b"\0PART"), 1, "only the result travels");
@@ -138,22 +134,20 @@ fn an_intersection_costs_by_its_smallest_source_and_writes_no_log() {
 
 #[test]
 fn events_are_those_of_the_command() {
-    let heard: Vec<_> = doors(3)
-        .map(|mut door| {
-            let (client, listener) = (door.connect_to(1), door.connect_to(2));
-            fill(&mut door, client, "SADD", "c", MANY);
-            door.call(client, "CONFIG SET notify-keyspace-events KAn");
-            door.call(listener, "PSUBSCRIBE __keyspace@0__:b");
-            let commands = "SADD a 1;RENAME a b;RENAME b a;COPY c b;SUNIONSTORE b a c;SINTERSTORE b a d;\
-                SORT a STORE b;ZUNIONSTORE b 2 a c;SET a 1;BITOP NOT b a;DEL a b;PFADD a 1;PFMERGE b a";
-            door.call(client, &commands.replace(';', "\r\n"));
-            let heard = door.hear(listener);
-            let events = heard.split(' ').filter(|it| !it.starts_with(['*', '$', '_']) && *it != "pmessage");
-            events.collect::<Vec<_>>().join(" ")
-        })
-        .collect();
+    let heard = doors(3).map(|mut door| {
+        let (client, listener) = (door.connect_to(1), door.connect_to(2));
+        fill(&mut door, client, "SADD", "c", MANY);
+        door.call(client, "CONFIG SET notify-keyspace-events KAn");
+        door.call(listener, "PSUBSCRIBE __keyspace@0__:b");
+        let commands = "SADD a 1;RENAME a b;RENAME b a;COPY c b;SUNIONSTORE b a c;SINTERSTORE b a d;\
+            SORT a STORE b;ZUNIONSTORE b 2 a c;SET a 1;BITOP NOT b a;DEL a b;PFADD a 1;PFMERGE b a";
+        door.call(client, &commands.replace(';', "\r\n"));
+        let heard = door.hear(listener);
+        let events = heard.split(' ').filter(|it| !it.starts_with(['*', '$', '_']) && *it != "pmessage");
+        events.collect::<Vec<_>>().join(" ")
+    });
     let expected = "new rename_to rename_from new copy_to sunionstore del new sortstore zunionstore set del new pfadd";
-    assert_eq!(heard, [expected; 2]);
+    assert_eq!(heard.collect::<Vec<_>>(), [expected; 2]);
 }
 
 #[test]
@@ -163,15 +157,13 @@ fn a_page_of_a_large_source_is_chosen_in_its_group() {
         fill(&mut door, client, "SADD", "c", MANY);
         door.call(client, "MSET name:2 two name:10 ten name:59999 last");
         door.frames.clear();
-        door.script(
-            client,
-            "SORT a BY nosort LIMIT 1 2 GET name:* GET # => *4 $3 two $1 2 $-1 $1 3
+        let script = "SORT a BY nosort LIMIT 1 2 GET name:* GET # => *4 $3 two $1 2 $-1 $1 3
              SORT a LIMIT 1 1 DESC GET name:* => *1 $4 last
              SORT c BY nosort LIMIT 1 1 GET name:* STORE b => :1
              LPOP b => $3 ten
              SORT a LIMIT 70000 5 GET name:* STORE a => :0
-             EXISTS a => :0",
-        );
+             EXISTS a => :0";
+        door.script(client, script);
         assert_eq!(door.count_sent(b"\0PART"), 0);
     }
 }

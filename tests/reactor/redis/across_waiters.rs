@@ -32,7 +32,7 @@ fn soon(door: &mut Door, client: ConnectionId) -> String {
     door.hear_after(client, QUIET)
 }
 
-/// A wait that has ended takes nothing and delays nobody.
+/// Asserts that a finished blocking command consumes no element and delays no other command.
 #[track_caller]
 fn assert_withdrawn(door: &mut Door, client: ConnectionId, write: &str) {
     door.call(client, write);
@@ -201,8 +201,7 @@ fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
             for lead in [0, 2, 5, 9] {
                 let mut recorder = Recorder::new(&mut door, &[1, 2, 3, 1]);
                 for (worker, wait) in [(0, "BLPOP a b 0.3"), (1, next)] {
-                    recorder.send(worker, wait);
-                    recorder.rest();
+                    recorder.send_and_rest(worker, wait);
                 }
                 for (writer, key) in [(2, "b"), (3, "a")] {
                     recorder.send(writer, &format!("RPUSH {key} {writer}"));
@@ -247,8 +246,7 @@ fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
         block(&mut door, younger, wait);
         door.stall(NodeId(3));
         let push_two = format!("{write}{}", if write.starts_with('Z') { " 1 y" } else { " x" });
-        door.call(writer, &push_two);
-        door.pass(300);
+        door.call_and_pass(writer, &push_two, 300);
         door.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
         door.unstall_after(1_100);
         let replies = [older, younger].map(|it| door.hear(it).replace('y', "x"));
@@ -272,9 +270,9 @@ fn client_unblock_ends_a_wait() {
     for (mut door, [worker, other]) in doors_with_clients(1, [1, 1]) {
         let unblock = door.call(worker, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
         for (wait, write, _) in WAITS {
-            for (how, reply) in
-                [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")]
-            {
+            let cases =
+                [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")];
+            for (how, reply) in cases {
                 block(&mut door, worker, wait);
                 assert_eq!(door.call(other, &format!("{unblock} {how}")), ":1", "{wait}");
                 assert_eq!(soon(&mut door, worker), reply, "{wait}");
@@ -339,8 +337,7 @@ fn an_element_that_comes_at_the_timeout_is_delivered_or_stays() {
         for wait in ["BLPOP a b 0.05", "BLMOVE b a LEFT RIGHT 0.05"] {
             for lead in (0..18).step_by(3) {
                 let mut recorder = Recorder::new(&mut door, &[1, 2]);
-                recorder.send(0, wait);
-                recorder.rest();
+                recorder.send_and_rest(0, wait);
                 recorder.pass(lead);
                 recorder.send(1, "RPUSH b 1");
                 recorder.assert_serial(&["LPOP a", "LPOP b"]);
@@ -362,9 +359,8 @@ fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
         door.pass(3_000);
         (entries(&door) - before, trusted_frames(&AlignedBuf::copy_of(&door.frames)).count())
     });
-    let [one, three] = costs.collect::<Vec<_>>()[..] else {
-        unreachable!("there are two clusters")
-    };
+    let costs: Vec<_> = costs.collect();
+    let [one, three] = costs[..] else { unreachable!("there are two clusters") };
     let is_in_proportion = three.0 <= 3 * one.0 && three.1 <= 3 * one.1;
     assert!(is_in_proportion, "entries and frames: {three:?} and {one:?}");
 }
@@ -387,7 +383,7 @@ fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
     }
 }
 
-/// One group pops for a waiter until it has missed its gateway, so this holds only across groups.
+/// A single group keeps popping for a client until it detects the dead gateway, so this test needs several groups.
 #[test]
 fn a_worker_whose_gateway_has_died_takes_no_element() {
     let mut door = three_groups();

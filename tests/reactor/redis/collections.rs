@@ -56,16 +56,14 @@ fn hgetdel_returns_all_that_it_removes_although_no_frame_holds_it() {
 #[test]
 fn a_command_of_a_later_cluster_version_is_unknown() {
     let (mut door, client) = Door::of_version(1, false, ClusterVersion::THIRD).with_client();
-    door.script(
-        client,
-        "HSET h a 1 => :1
+    let script = "HSET h a 1 => :1
          HGETDEL h FIELDS 1 a => -ERR unknown command 'HGETDEL': it needs cluster version 4: finish the upgrade of all nodes
          EVAL \"return redis.pcall('hgetdel', KEYS[1])\" 1 h => -ERR Unknown Redis command called from script
          MULTI => +OK
          HGETDEL h FIELDS 1 a => +QUEUED
          EXEC => *1 -ERR unknown command 'HGETDEL', with args beginning with: 'h' 'FIELDS' '1' 'a'
-         HLEN h => :1",
-    );
+         HLEN h => :1";
+    door.script(client, script);
 }
 
 #[test]

@@ -58,20 +58,18 @@ fn subcommands_run_in_transactions_scripts_and_once() {
     assert_eq!(twice(&mut door, 1, CREATE), ["+OK"; 2]);
     door.say(client, "XADD {t}s 1 f v\r\nXADD {t}s 2 f v");
     assert_eq!(twice(&mut door, 2, READ), [delivery(1), delivery(1)]);
-    door.script(
-        client,
-        "EVAL_RO \"return redis.call('xinfo', 'groups', KEYS[1])[1][6]\" 1 {t}s => :1
+    let script = "EVAL_RO \"return redis.call('xinfo', 'groups', KEYS[1])[1][6]\" 1 {t}s => :1
          EVAL_RO \"return redis.pcall('xgroup', 'destroy', KEYS[1], 'g')\" 1 {t}s => -ERR Write commands are not allowed from read-only scripts.
          XGROUP DESTROY {t}s => -ERR wrong number of arguments for 'xgroup|destroy' command
          MULTI => +OK
          xgroup delconsumer {t}s g c => +QUEUED
          XINFO CONSUMERS {t}s g => +QUEUED
-         EXEC => *2 :1 *0",
-    );
+         EXEC => *2 :1 *0";
+    door.script(client, script);
     assert!(door.say(client, "XINFO HELP").contains("CONSUMERS <key>"));
 }
 
-/// `a`, `b` and `c` lie in three groups.
+/// `a`, `b` and `c` belong to three groups.
 #[test]
 fn streams_of_several_groups_deliver_together_or_not_at_all() {
     let (mut door, client) = Door::atomic(1).with_client();
@@ -79,13 +77,11 @@ fn streams_of_several_groups_deliver_together_or_not_at_all() {
         let setup = format!("XADD {key} 1 f v\r\nXADD {key} 2 f v\r\nXGROUP CREATE {key} g 0");
         door.say(client, &setup);
     }
-    door.script(
-        client,
-        "XREADGROUP GROUP g c STREAMS a b c > > > => -NOGROUP No such key 'c' or consumer group 'g' in XREADGROUP with GROUP option
+    let script = "XREADGROUP GROUP g c STREAMS a b c > > > => -NOGROUP No such key 'c' or consumer group 'g' in XREADGROUP with GROUP option
          XREADGROUP GROUP g c STREAMS a b > x => -ERR Invalid stream ID specified as stream command argument
          XREADGROUP GROUP g c COUNT 1 STREAMS a b > > => *2 *2 $1 a *1 *2 $3 1-0 *2 $1 f $1 v *2 $1 b *1 *2 $3 1-0 *2 $1 f $1 v
-         XACK a g 1 2 => :1",
-    );
+         XACK a g 1 2 => :1";
+    door.script(client, script);
     assert!(!door.has_sent(b"DUMP"));
     door.script(client, "RENAME b c => +OK\nXACK c g 1 2 => :1");
 }

@@ -7,7 +7,7 @@ use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 use super::rivals::{cluster, doors, doors_with_clients, owner, warm_door, warmed};
 use crate::front_door::Door;
 
-/// Some 450 keys with values of [`VALUE`] bytes.
+/// A `maxmemory` that holds about 450 keys with values of [`VALUE`] bytes.
 pub(super) const MAXMEMORY: u64 = 512 << 10;
 const VALUE: usize = 1_000;
 
@@ -29,7 +29,7 @@ pub(super) fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> Connec
     client
 }
 
-/// Sends a command for each number, in pipelines; how many were refused.
+/// Pipelines a command for each number, and returns how many were rejected with `OOM`.
 pub(super) fn each(
     door: &mut Door,
     client: ConnectionId,
@@ -53,7 +53,7 @@ pub(super) fn fill(
     assert_eq!(refused, 0, "of {name}");
 }
 
-/// How many of these keys exist. It does not count as their use.
+/// Counts the numbered keys that exist, without marking them as used.
 pub(super) fn left(
     door: &mut Door,
     client: ConnectionId,
@@ -74,7 +74,7 @@ pub(super) fn data(door: &Door, node: NodeId) -> u64 {
     status.state_bytes - status.working_bytes
 }
 
-/// Every node comes to rest just below a limit, with the same keys.
+/// Asserts that every node settles just below `limit`, with the same keys.
 fn assert_full(door: &mut Door, limit: u64) {
     door.pass(300);
     door.cluster.assert_converges(1_000);
@@ -261,9 +261,8 @@ fn transactions_across_groups_are_whole_while_keys_are_evicted() {
         door.ask(other, "MULTI\r\nINCR a\r\nINCR b\r\nGET a\r\nGET b\r\nEXEC");
         fill(&mut door, client, "key", 25 * round..25 * (round + 1), "");
         let replies = door.await_replies(other, 6);
-        let [.., a, b, _, a_read, _, b_read] = replies.split(' ').collect::<Vec<_>>()[..] else {
-            panic!("{replies}");
-        };
+        let words: Vec<_> = replies.split(' ').collect();
+        let [.., a, b, _, a_read, _, b_read] = words[..] else { panic!("{replies}") };
         assert_eq!((&a[1..], &b[1..]), (a_read, b_read), "{replies}");
     }
     assert_full(&mut door, MAXMEMORY);
@@ -272,8 +271,7 @@ fn transactions_across_groups_are_whole_while_keys_are_evicted() {
 #[test]
 fn object_tells_of_the_use_that_the_policy_goes_by() {
     let (mut door, client) = limited_door(3, 1, "allkeys-lru");
-    door.call(client, "SET a 1\r\nSET b 1\r\nSET c 1");
-    door.pass(2_100);
+    door.call_and_pass(client, "SET a 1\r\nSET b 1\r\nSET c 1", 2_100);
     let commands = "GET a\r\nTYPE b\r\nTTL b\r\nCLIENT NO-TOUCH ON\r\nGET c\r\nCLIENT NO-TOUCH OFF";
     door.call(client, commands);
     let idle = door.call(client, "OBJECT IDLETIME a\r\nOBJECT IDLETIME b\r\nOBJECT IDLETIME c");
@@ -285,10 +283,9 @@ fn object_tells_of_the_use_that_the_policy_goes_by() {
     door.call(client, "GET a\r\nGET a\r\nINCR a");
     let replies = door.call(client, "OBJECT FREQ a\r\nOBJECT FREQ b\r\nOBJECT FREQ none");
     assert_eq!(replies, ":8 :5 $-1");
-    assert!(
-        door.call(client, "OBJECT IDLETIME a").starts_with("-ERR An LFU maxmemory policy is s")
-    );
-    // Replicas know different things, so none of it may reach the state.
+    let reply = door.call(client, "OBJECT IDLETIME a");
+    assert!(reply.starts_with("-ERR An LFU maxmemory policy is s"));
+    // Access statistics differ between replicas, so they must not affect the replicated state.
     door.call(client, "EVAL return(redis.call('SET','b',redis.call('OBJECT','FREQ','a'))) 0");
     door.cluster.assert_converges(1_000);
 }

@@ -20,25 +20,20 @@ fn filled(body: &str) -> (Door, ConnectionId) {
 fn small_work_is_atomic() {
     let (mut door, client) = Door::atomic_of(3, ClusterVersion::FOURTH).with_client();
     door.say(client, "SELECT 2\r\nRPUSH b x y z");
-    let heard = door.say(
-        client,
-        "MULTI\r\nSET a 1\r\nLTRIM b 1 2\r\nRENAME b c\r\nLLEN c\r\nDBSIZE\r\nFLUSHDB\r\nSET b 1\r\nEXEC\r\n\
-         KEYS *\r\nFLUSHALL\r\nGET b",
-    );
+    let commands = "MULTI\r\nSET a 1\r\nLTRIM b 1 2\r\nRENAME b c\r\nLLEN c\r\nDBSIZE\r\nFLUSHDB\r\nSET b 1\r\nEXEC\r\n\
+         KEYS *\r\nFLUSHALL\r\nGET b";
+    let heard = door.say(client, commands);
     assert!(heard.ends_with("*7 +OK +OK +OK :2 :2 +OK +OK *1 $1 b +OK $-1"), "{heard}");
     assert_eq!(door.gateway.cross_group_totals().committed, 2);
 }
 
 #[test]
 fn a_large_flush_works_by_itself_and_is_refused_in_a_transaction() {
-    let (mut door, client) = filled(
-        "for j = 1, 2000, 2 do t[j], t[j + 1] = '{b}' .. i .. ':' .. j, '' end redis.call('mset', unpack(t))",
-    );
+    let body = "for j = 1, 2000, 2 do t[j], t[j + 1] = '{b}' .. i .. ':' .. j, '' end redis.call('mset', unpack(t))";
+    let (mut door, client) = filled(body);
     let heard = door.say(client, "MULTI\r\nSET a 1\r\nFLUSHALL\r\nEXEC");
     assert!(heard.contains(REFUSAL), "{heard}");
-    door.script(
-        client,
-        "SWAPDB 0 1 => +OK
+    let script = "SWAPDB 0 1 => +OK
          SET {b}other 1 => +OK
          FLUSHDB => +OK
          DBSIZE => :0
@@ -47,8 +42,8 @@ fn a_large_flush_works_by_itself_and_is_refused_in_a_transaction() {
          SWAPDB 0 1 => +OK
          FLUSHALL => +OK
          SELECT 0 => +OK
-         DBSIZE => :0",
-    );
+         DBSIZE => :0";
+    door.script(client, script);
 }
 
 #[test]

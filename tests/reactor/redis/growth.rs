@@ -1,4 +1,4 @@
-//! What keeps a gateway's costs from growing with restarts, cores and groups.
+//! Tests that a gateway's costs do not grow with the number of restarts, cores and groups.
 
 use sunstar::base::call::call_of;
 use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, CoreId, GroupId, NodeId};
@@ -52,10 +52,9 @@ fn nothing_is_popped_for_a_client_that_has_left_another_core() {
     }
 }
 
-/// How many reads of an empty group a command takes as long as, in a cluster of `groups`.
+/// Returns a command's latency in a cluster of `groups` groups, as a multiple of the latency of one read.
 fn round_trips(groups: u32, command: &str) -> u64 {
-    let (mut door, client) = Door::atomic_of(groups, ClusterVersion::NEWEST).with_client();
-    door.say(client, "GET k");
+    let (mut door, client) = Door::atomic_of(groups, ClusterVersion::NEWEST).with_setup("GET k");
     door.time(client, command).0.div_ceil(door.time(client, "GET k").0)
 }
 

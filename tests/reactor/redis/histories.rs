@@ -28,7 +28,7 @@ use crate::front_door::Door;
 
 const HISTORIES_PER_SEED: usize = 8;
 
-/// What happens once in each history of a seed.
+/// The topology change that happens once in each history of a seed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Change {
     Nothing,
@@ -132,7 +132,7 @@ fn run_each(groups: u32, seeds: Range<u64>, draw: impl Fn(Rng) -> Workload) {
     }
 }
 
-/// Differs after any election or move.
+/// Returns the terms and the shard map, which change with any election or move.
 fn placement(door: &Door) -> (Vec<Term>, ShardMap) {
     let terms = door.cluster.brief(NodeId(1)).iter().map(|group| group.term).collect();
     (terms, door.cluster.map_of(NodeId(1)))
@@ -152,8 +152,7 @@ fn history(
     }
     recorder.send(0, &workload.first_write());
     for (client, wait) in (busy..).zip(&waits) {
-        recorder.send(client, wait);
-        recorder.rest();
+        recorder.send_and_rest(client, wait);
     }
     recorder.door.delay_max = [0, 4, 12][random.usize(..3)];
     recorder.door.cluster.faults.delay_max = random.u64(0..=2);

@@ -1,4 +1,4 @@
-//! Clients that leave while they wait or before they are answered, and waits that meet an outage.
+//! Tests clients that disconnect while blocked or before their reply, and blocking commands during an outage.
 
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
 
@@ -127,8 +127,7 @@ fn the_next_waiter_gets_what_goes_back() {
     let pusher = door.connect(3);
     door.ask(pusher, "RPUSH {t}q x");
     end(&mut door, first);
-    door.settle();
-    assert_eq!([door.heard(first), door.heard(second)], ["", "*2 $4 {t}q $1 x +OK"]);
+    assert_eq!([door.hear_all(first), door.heard(second)], ["", "*2 $4 {t}q $1 x +OK"]);
     assert_eq!((door.say(pusher, "LLEN {t}q"), door.closed), (":1 :0".to_owned(), vec![first]));
 }
 
@@ -180,7 +179,7 @@ fn waits_outlast_an_outage() {
     let workers = [3, 4, 5, 6].map(|number| door.connect(number));
     door.ask_and_pass(workers[0], commands[0], 1_100);
     cut(&mut door, true);
-    // It is in the leader's log, in one frame with a pop that will take one of its elements.
+    // The push reaches the leader's log in one frame with a pop that will take one of its elements.
     door.ask(pusher, "RPUSH {t}q x x x");
     workers.iter().zip(commands).skip(1).for_each(|(&it, command)| door.ask(it, command));
     door.pass(13_000);
@@ -219,9 +218,8 @@ fn all_that_was_sent_before_the_end_of_input_is_answered() {
     let heard = door.hear_all(client);
     let tail = ":300 *2 $4 {t}q $1 x +OK +QUEUED *1 :299 *3 $9 subscribe $1 c :1";
     assert!(heard.ends_with(tail), "{heard}");
-    // A command that would have to wait is the end.
+    // After the end of input, a command that would block closes the connection.
     door.ask(other, "INCR {t}n\r\nBLPOP {t}none 0\r\nINCR {t}n");
     end(&mut door, other);
-    door.settle();
-    assert_eq!((door.heard(other), door.closed), (":1".to_owned(), vec![client, other]));
+    assert_eq!((door.hear_all(other), door.closed), (":1".to_owned(), vec![client, other]));
 }

@@ -1,4 +1,4 @@
-//! Work whose keys one group has: what it costs, and its order when it meets holds or its slots leave.
+//! Tests the cost and order of commands whose keys are in one group, also when slots are locked or have moved.
 
 use sunstar::base::call::call_of;
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot};
@@ -9,7 +9,7 @@ use crate::front_door::Door;
 
 const RUN: &[u8] = b"\x03\0\0\0RUN";
 
-/// The gateway's view stays as it was.
+/// Moves a range of slots without updating the gateway's shard map.
 fn move_slots(door: &mut Door, (first, last): (u16, u16), to: GroupId) {
     door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(first, last)], to });
     door.cluster.run_until(20_000, |cluster| {
@@ -26,7 +26,7 @@ fn gathered() -> Door {
     door
 }
 
-/// A client of a gateway that has not heard that the slot of `b` has left.
+/// Returns a client of a gateway that does not know that the slot of `b` has moved.
 fn deserted() -> (Door, ConnectionId) {
     let mut door = gathered();
     let (client, slot) = (door.connect(1), Slot::of_key(b"b").number());
@@ -35,7 +35,7 @@ fn deserted() -> (Door, ConnectionId) {
     (door, client)
 }
 
-/// Two clients, while a flush has committed and still holds all slots but its home, that of `h`.
+/// Returns two clients while a committed flush still locks all slots except its primary slot, the slot of `h`.
 fn held() -> (Door, ConnectionId, ConnectionId) {
     let mut door = Door::atomic(1);
     move_slots(&mut door, (0, SLOT_COUNT - 1), GroupId(1));
@@ -56,9 +56,8 @@ fn released(door: &mut Door, client: ConnectionId) -> String {
 
 #[test]
 fn writes_that_have_waited_for_a_hold_run_in_their_order() {
-    for (version, command) in
-        [(ClusterVersion::FOURTH, "FLUSHDB"), (ClusterVersion::NEWEST, "SWAPDB 8 9")]
-    {
+    let cases = [(ClusterVersion::FOURTH, "FLUSHDB"), (ClusterVersion::NEWEST, "SWAPDB 8 9")];
+    for (version, command) in cases {
         let (mut door, [client, other]) = Door::atomic_of(1, version).with_clients();
         door.say(other, "SELECT 9");
         let pair = |number| format!("MSET x{number} old y {number}\r\nINCR y");
@@ -169,10 +168,8 @@ fn a_write_waits_behind_one_whose_slot_has_left() {
 #[test]
 fn a_script_that_strays_keeps_its_source_its_database_and_its_place() {
     let (mut door, client) = deserted();
-    let source = format!(
-        "redis.call('incr', KEYS[1]) return redis.call('incr', ARGV[1]) --{}",
-        ".".repeat(99)
-    );
+    let code = "redis.call('incr', KEYS[1]) return redis.call('incr', ARGV[1])";
+    let source = format!("{code} --{}", ".".repeat(99));
     let eval = |key| format!("EVAL \"{source}\" 1 a {key}");
     assert_eq!(door.say(client, "SELECT 2\r\nSET d x"), "+OK +OK");
     let heard = door.say(client, &["c", "b", "a", "b", "d"].map(eval).join("\r\n"));

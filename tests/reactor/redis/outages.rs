@@ -9,13 +9,13 @@ use crate::front_door::Door;
 
 const LOST: [NodeId; 2] = [NodeId(4), NodeId(5)];
 
-/// Longer than a command waits for its group.
+/// A duration longer than the gateway's command timeout.
 const OUTAGE_MS: u64 = 6_000;
 
-/// A few rounds.
+/// The latency limit of an unaffected command, which allows a few round trips.
 const PROMPT_MS: u64 = 60;
 
-/// Work on the whole keyspace. `keys`: those that its scripts declare, behind their number.
+/// Returns commands on the whole keyspace. `keys` is the key count and the keys that the scripts declare.
 fn wide_work(keys: &str) -> Vec<String> {
     let scripts = ["flushdb'", "keys', '*'", "scan', 0"];
     let scripts = scripts.map(|it| format!("EVAL \"return redis.call('{it})\" {keys}"));
@@ -55,7 +55,7 @@ impl Stubborn {
     }
 }
 
-/// Clients of the stubborn ones' gateway and of another, which use `b` and `f` in every way.
+/// Clients that use `b` and `f` in every way, on the gateway of the retrying clients and on another.
 struct Bystanders {
     clients: [ConnectionId; 2],
     increments: u64,
@@ -75,10 +75,8 @@ impl Bystanders {
                 let (before, replies) = (door.now_ms(), door.call(client, commands));
                 let waited = door.now_ms() - before;
                 self.increments += 1;
-                assert!(
-                    replies.ends_with(&format!(":{}", self.increments)),
-                    "{commands}: {replies}"
-                );
+                let has_counted = replies.ends_with(&format!(":{}", self.increments));
+                assert!(has_counted, "{commands}: {replies}");
                 assert!(waited < PROMPT_MS, "{commands} took {waited} ms");
             }
         }
@@ -99,7 +97,7 @@ fn assert_nobody_else_waits(door: &mut Door, work: Vec<String>) {
     let mut stubborn: Vec<_> = work.into_iter().map(|it| Stubborn::start(door, it)).collect();
     let (mut bystanders, began) = (Bystanders::new(door), door.now_ms());
     while let Some(Stubborn { commands, .. }) = stubborn.iter().find(|it| it.failures == 0) {
-        // Work that has shared a transaction in vain tries once more by itself.
+        // A command whose shared transaction has failed is retried once on its own.
         assert!(door.now_ms() < began + 2 * OUTAGE_MS, "{commands} has no reply");
         door.pass(400);
         for client in &mut stubborn {

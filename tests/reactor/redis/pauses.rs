@@ -1,4 +1,4 @@
-//! While `CLIENT PAUSE` holds writes back, the data stands still.
+//! Tests that no key is expired or evicted while `CLIENT PAUSE` blocks writes.
 
 use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
@@ -47,8 +47,7 @@ fn a_due_key_is_hidden_but_neither_removed_nor_announced() {
 #[test]
 fn version_5_keeps_its_rule_that_every_entry_removes_due_keys() {
     let (mut door, client) = Door::of_version(1, true, ClusterVersion::FIFTH).with_client();
-    door.call(client, "SET a 1 PX 200\r\nCLIENT PAUSE 60000 WRITE");
-    door.pass(400);
+    door.call_and_pass(client, "SET a 1 PX 200\r\nCLIENT PAUSE 60000 WRITE", 400);
     assert_eq!(door.call(client, "GET a"), "$-1");
     assert_eq!(removed(&door), (1, 0));
 }

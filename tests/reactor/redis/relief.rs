@@ -1,4 +1,4 @@
-//! What Redis clients see of a full node, where the cluster may move slots to others and where it may not.
+//! Tests the replies of a full node, with and without automatic slot moves to other nodes.
 
 use sunstar::base::{ConnectionId, NodeId};
 use sunstar::reactor::PlacementOperation;
@@ -8,7 +8,7 @@ use super::eviction::{MAXMEMORY, limited};
 use super::rivals::{cluster, warmed};
 use crate::front_door::Door;
 
-/// A refusal that takes fewer milliseconds has waited for no slot.
+/// The latency below which a rejected write has not waited for a slot move.
 const AT_ONCE_MS: u64 = 100;
 
 /// A cluster with as many groups as nodes. `auto`: it may spread its slots by itself.
@@ -109,8 +109,7 @@ fn maxmemory_refuses_at_once_where_no_slot_would_move() {
 
 #[test]
 fn a_pipeline_keeps_its_locks_while_it_waits_for_memory_and_is_told_of_memory() {
-    let mut small = gathered(4, true, 4 << 20);
-    let client = small.connect_to(1);
+    let (small, [client]) = gathered(4, true, 4 << 20).with_clients_at([1]);
     for (mut door, client) in [(small, client), at_maxmemory(4, true)] {
         assert!(door.cluster.map_of(NodeId(1)).owning_groups().len() > 1);
         let pipeline = |number| lines(0..10, |at| format!("SETRANGE {number}-{at} 19999 x"));

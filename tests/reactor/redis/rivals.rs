@@ -1,8 +1,8 @@
 //! Clusters and loads for tests in which the clients of several gateways compete.
 //!
-//! These tests know nothing of the protocol across groups. To meet a transaction in each of its states, they stall or
-//! kill its gateway after each number of rounds. Most run on one group first, which shows that they ask for no more
-//! than one server gives.
+//! The tests treat the cross-group protocol as a black box. To reach each state of a transaction, they stall or kill
+//! its gateway after varying numbers of rounds. Most run on one group first, to show that they expect no more than a
+//! single server guarantees.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
 use sunstar::reactor::{Input, PlacementOperation};
@@ -21,7 +21,7 @@ pub(super) fn cluster(nodes: u64, groups: u32) -> Cluster {
     Cluster::new(nodes, groups, 4 << 20, 7)
 }
 
-/// A cluster of one group, and then one of three. There `a`, `b` and `c` lie in three, and `f` in that of `b`.
+/// Returns a cluster of one group, then one of three in which `a`, `b` and `c` are apart and `f` is with `b`.
 pub(super) fn doors(nodes: u64) -> impl Iterator<Item = Door> {
     [1, 3].into_iter().map(move |groups| warm_door(nodes, groups))
 }
@@ -61,7 +61,7 @@ pub(super) fn multi(commands: &str) -> String {
     format!("MULTI\r\n{}\r\nEXEC", commands.replace("; ", "\r\n"))
 }
 
-/// A client of the third node sends commands, and its gateway stalls after so many rounds.
+/// Sends commands through the third node's gateway, and stalls that gateway after `step` rounds.
 pub(super) fn interrupt(door: &mut Door, commands: &str, step: usize) -> ConnectionId {
     let client = door.connect_to(3);
     door.ask_and_pass(client, commands, step);
@@ -97,12 +97,12 @@ pub(super) struct Repeater {
     commands: String,
     sent_ms: u64,
     pub(super) answered: u64,
-    /// Includes the wait that has not ended.
+    /// The longest wait for replies, including the current wait.
     pub(super) wait_ms_max: u64,
 }
 
 impl Repeater {
-    /// Takes a round, so that repeaters are out of step.
+    /// Starts a client and runs one round, so that repeaters are out of step.
     pub(super) fn start(door: &mut Door, node: u64, commands: &str) -> Self {
         let (client, sent_ms) = (door.connect_to(node), door.now_ms());
         door.ask_and_pass(client, commands, 1);

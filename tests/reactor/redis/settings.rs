@@ -1,4 +1,4 @@
-//! The settings of the cluster, and those of a node.
+//! Tests cluster-wide and per-node `CONFIG` settings.
 
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{ClusterVersion, NodeId};
@@ -165,11 +165,9 @@ fn during_an_upgrade_only_keyspace_events_are_set_and_nothing_is_stored() {
     let (mut door, client) = Door::of_version(3, true, ClusterVersion::FOURTH).with_client();
     let refused = door.say(client, "CONFIG SET maxmemory-policy allkeys-lru");
     assert!(refused.contains("needs cluster version 5"), "{refused}");
-    door.script(
-        client,
-        "CONFIG SET maxmemory-policy noeviction => +OK
+    let script = "CONFIG SET maxmemory-policy noeviction => +OK
          CONFIG SET notify-keyspace-events Eg => +OK
-         CONFIG GET notify-keyspace-events => *2 $22 notify-keyspace-events $2 gE",
-    );
+         CONFIG GET notify-keyspace-events => *2 $22 notify-keyspace-events $2 gE";
+    door.script(client, script);
     assert!(door.cluster.users.values().all(|(table, _)| table.version == 0));
 }

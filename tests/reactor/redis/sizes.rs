@@ -17,7 +17,7 @@ fn array<S: AsRef<str>>(words: impl IntoIterator<Item = S>) -> String {
     format!("*{}\r\n{}", words.len(), words.concat())
 }
 
-/// So many bytes, of which no run could stand for another.
+/// Returns `length` bytes of text in which every 1,000-byte block is unique.
 fn text(seed: usize, length: usize) -> String {
     let runs: Vec<_> = (0..=length / 1_000).map(|at| format!("{seed:>8}{at:<992}")).collect();
     let mut text = runs.concat();
@@ -132,7 +132,7 @@ fn keys_are_empty_or_long() {
     door.check(client, &[&get], &["-ERR the key has 61441 bytes: 61440 at most\r\n"]);
 }
 
-/// A gateway may hear of a version before a group has taken it up.
+/// A gateway may learn of a cluster version before a group has adopted it.
 #[test]
 fn groups_of_an_earlier_version_refuse_the_new_sizes() {
     let (mut door, client) = Door::of_version(1, true, ClusterVersion::THIRD).with_client();
@@ -185,8 +185,7 @@ fn long_replies_wait_for_room_and_are_refused_only_if_none_comes() {
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes());
     door.check(client, &[&"GET k\r\n".repeat(6)], &[&bulk(&value).repeat(6)]);
     door.gateway.sync_memory_usage(BUDGET - 4 * MIB);
-    door.ask_and_pass(client, "GET k", 5_500);
-    let heard = door.heard(client);
+    let heard = door.say_within(client, "GET k", 5_500);
     assert!(heard.starts_with("-OOM long commands and replies"), "{heard:.100}");
     door.ask_and_pass(client, "GETDEL k", 5_500);
     assert!(door.exchange(client, b"") == bulk(&value).as_bytes(), "a write's reply is owed");

@@ -1,4 +1,4 @@
-//! What clients that fail over, and tools that watch a server, are told.
+//! Tests the commands that failover-aware clients and monitoring tools use.
 
 use sunstar::base::{ConnectionId, NodeId};
 
@@ -15,7 +15,7 @@ fn info(door: &mut Door, client: ConnectionId, field: &str) -> String {
 fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
     let mut door = warm_door(3, 1);
     let group = door.cluster.map().groups[0].id;
-    // The first node's gateway cannot end.
+    // The harness cannot kill the first node's gateway, so another node must lead.
     door.cluster.hand_over(NodeId(1));
     door.update_view_after(500);
     let named = |door: &mut Door, node, name| {
@@ -26,7 +26,7 @@ fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
     let masters = [1, 2, 3].map(|it| named(&mut door, it, "mymaster"));
     assert_eq!(masters, [(); 3].map(|()| address(old)));
 
-    // Only the node that ends is asked about this name.
+    // Only the node that will crash is asked about this name.
     named(&mut door, old.0, "jobs");
     door.pass(20);
     let others = [1, 2, 3].into_iter().filter(|&it| it != old.0);
@@ -86,8 +86,7 @@ fn a_plain_client_sees_and_reaches_the_clients_of_all_nodes() {
     assert_eq!(door.call(asker, &format!("CLIENT KILL ID {}", ids[2])), ":1");
     door.pass(10);
     assert_eq!(door.closed, [other]);
-    door.call(asker, "CLIENT KILL TYPE normal");
-    door.pass(10);
+    door.call_and_pass(asker, "CLIENT KILL TYPE normal", 10);
     assert!(!door.closed.contains(&worker), "clients of a kind are those of one node");
 }
 
@@ -126,15 +125,13 @@ fn scripts_may_ask_about_the_server() {
 #[test]
 fn saving_has_nothing_left_to_do() {
     let (mut door, client) = Door::atomic(3).with_client();
-    door.script(
-        client,
-        "SAVE => +OK
+    let script = "SAVE => +OK
          BGSAVE SCHEDULE => +Background saving started
          BGSAVE NOW => -ERR syntax error
          WAITAOF 1 1 0 => *2 :1 :1
          WAITAOF 2 0 0 => -ERR value is out of range, value must between 0 and 1
-         SCRIPT KILL => -NOTBUSY No scripts in execution right now.",
-    );
+         SCRIPT KILL => -NOTBUSY No scripts in execution right now.";
+    door.script(client, script);
     assert!(door.say(client, "SYNC").contains("use redis-cli --rdb"));
 }
 
@@ -151,8 +148,7 @@ fn counters_are_those_of_redis() {
         door.call(client, "HELLO 3\r\nCLIENT TRACKING ON\r\nGET a\r\nGET b");
         let writer = door.connect_to(1);
         assert_eq!(info(&mut door, writer, "tracking_total_keys"), "2");
-        door.call(writer, "FLUSHALL");
-        door.pass(200);
+        door.call_and_pass(writer, "FLUSHALL", 200);
         assert_eq!(info(&mut door, writer, "tracking_total_keys"), "0");
     }
 }

@@ -1,7 +1,7 @@
 //! Golden traces: the calls that the gateway sends for each kind of work, in each kind of cluster.
 //!
 //! Replies can stay right while a command takes another route, more rounds, or other bytes in the log. Only these traces
-//! show that. `a`, `b` and `c` lie in three groups, and `{a}x` in the slot of `a`.
+//! show that. `a`, `b` and `c` belong to three groups, and `{a}x` in the slot of `a`.
 
 use std::fmt::Write as _;
 
@@ -139,7 +139,7 @@ fn show_call(call: &[u8]) -> String {
     words.into_iter().map(show_word).collect::<Vec<_>>().join(" ")
 }
 
-/// Nonces, dates, signs and the names of waits depend on all that went before, and are shown as `_`.
+/// Formats an argument. Nonces, dates, fingerprints and wait IDs depend on earlier commands, and are shown as `_`.
 fn show_word(word: &[u8]) -> String {
     let is_text = |word: &[u8]| word.iter().all(|byte| (b' '..=b'~').contains(byte));
     match arguments_of(word) {

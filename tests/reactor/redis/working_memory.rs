@@ -1,4 +1,4 @@
-//! `maxmemory` and eviction see only data, and no command evicts its own keys. `a`, `b` and `c` lie in three groups.
+//! `maxmemory` and eviction see only data, and no command evicts its own keys. `a`, `b` and `c` belong to three groups.
 
 use sunstar::base::eviction::POLICIES;
 use sunstar::base::{ConnectionId, NodeId};
@@ -31,13 +31,13 @@ fn add_job(door: &mut Door, client: ConnectionId) -> bool {
     !door.call(client, &format!("EVAL \"{add}\" 1 {{a}}jobs")).starts_with("-OOM")
 }
 
-/// Makes that stream with so many entries, and its group.
+/// Creates the stream `{a}jobs` with `count` entries and a consumer group.
 fn add_jobs(door: &mut Door, client: ConnectionId, count: usize) {
     assert_eq!(door.call(client, "XGROUP CREATE {a}jobs workers 0 MKSTREAM"), "+OK");
     assert!((0..count).all(|_| add_job(door, client)));
 }
 
-/// How many new entries of that stream one command without `COUNT` gets.
+/// Reads `{a}jobs` without `COUNT`, and returns the number of new entries.
 fn read_jobs(door: &mut Door, client: ConnectionId) -> usize {
     let reply = door.call(client, "XREADGROUP GROUP workers one STREAMS {a}jobs >");
     assert!(!reply.starts_with('-'), "{reply}");
@@ -142,9 +142,9 @@ fn a_node_at_maxmemory_serves_what_redis_serves_when_it_is_full() {
         door.call(client, setup);
         door.call(client, "SET t 1\r\nZADD z 1 m 2 n");
         configure(&mut door, 1, "noeviction");
-        for refused in
-            ["SET new 1", "COPY a b", "HSETEX h FIELDS 1 k long-enough-to-need-another-block"]
-        {
+        let cases =
+            ["SET new 1", "COPY a b", "HSETEX h FIELDS 1 k long-enough-to-need-another-block"];
+        for refused in cases {
             assert!(door.call(client, refused).starts_with("-OOM"), "{refused}");
         }
         assert_eq!(read_jobs(&mut door, client), 55);
@@ -190,8 +190,7 @@ fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
     }
     assert_eq!(door.call(client, "STRLEN a\r\nSTRLEN {a}copy"), ":3000000 :3000000");
 
-    door.call(client, "FLUSHALL\r\nSETRANGE a 4999999 x");
-    door.pass(2_500);
+    door.call_and_pass(client, "FLUSHALL\r\nSETRANGE a 4999999 x", 2_500);
     assert!(door.call(client, "RENAME a b").starts_with("-OOM"));
     assert_eq!(door.call(client, "STRLEN a"), ":5000000");
 }
@@ -212,8 +211,7 @@ fn assert_own_keys_stay(groups: u32, policy: &str, kind: &str, count: usize, com
     }
     door.pass(2_500);
     assert_eq!(door.evicted_keys(), 0);
-    let reply = door.call(client, commands);
-    door.pass(100);
+    let reply = door.call_and_pass(client, commands, 100);
     assert!(!reply.contains('-') && door.evicted_keys() > 0, "{reply:.200}");
     assert_eq!(left(&mut door, client, "own", 0..count), count);
 }
@@ -271,12 +269,11 @@ fn without_maxmemory_a_call_that_can_never_fit_evicts_nothing() {
     };
     let (mut door, client) = cache_with_large_field(0);
     for call in [format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)), grow(300)] {
-        let reply = door.call(client, &call);
-        door.pass(2_500);
+        let reply = door.call_and_pass(client, &call, 2_500);
         assert_eq!(kept_and_evicted(&mut door, client), (79, 0), "{call:.20}");
         assert!(reply.starts_with("-OOM"), "{call:.20}: {reply:.200}");
     }
-    // This one reaches its end, so its need is known.
+    // This script runs to completion, so its memory need is known.
     let reply = door.call(client, &grow(22));
     assert!(!reply.starts_with('-') && door.evicted_keys() > 0, "{reply}");
 }
@@ -290,8 +287,7 @@ fn a_value_that_cannot_fit_twice_evicts_nothing_on_its_way_to_another_group() {
     assert_eq!(each(&mut door, client, 0..20, |it| format!("SETRANGE key{it} 99999 x")), 0);
     for command in ["RENAME a b", "COPY a c"] {
         door.pass(2_500);
-        let reply = door.call(client, command);
-        door.pass(100);
+        let reply = door.call_and_pass(client, command, 100);
         assert!(reply.starts_with("-OOM"), "{command}: {reply}");
         assert_eq!(kept_and_evicted(&mut door, client), (21, 0), "{command}");
     }
@@ -309,8 +305,7 @@ fn a_command_that_one_member_cannot_hold_evicts_nothing_on_the_others() {
     assert_eq!(each(&mut door, client, 0..60, |it| format!("SETRANGE key{it} 99999 x")), 0);
     door.pass(2_500);
     assert_eq!(door.evicted_keys(), 0);
-    let reply = door.call(client, "SETRANGE large 11999999 x");
-    door.pass(100);
+    let reply = door.call_and_pass(client, "SETRANGE large 11999999 x", 100);
     assert!(reply.starts_with("-OOM"), "{reply}");
     assert_eq!(kept_and_evicted(&mut door, client), (60, 0));
 }

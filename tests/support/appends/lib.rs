@@ -1,14 +1,12 @@
-//! A load of appends whose every record can be told apart, and the proof that each was executed
-//! exactly once.
+//! A workload of uniquely numbered appends, and a check that each ran exactly once.
 //!
-//! Each client appends records `cCCCnNNNNNN;` with numbers of its own, many at once but only one to
-//! each key, to keys of its own and to keys it shares with all others. An append answers with the new length: so
-//! an acknowledged record must lie exactly before that length, whoever else appended meanwhile. A
-//! record found twice, missing, displaced, or never acknowledged (nor in doubt) fails the check, and
-//! a client's records must stand in the order of their numbers.
+//! Each client appends numbered records `cCCCnNNNNNN;` to private and shared keys, with many in flight but
+//! only one per key. An append returns the new length, so an acknowledged record must end exactly there,
+//! whatever other clients appended. The check fails if a record is duplicated, missing, displaced or was
+//! never acknowledged, or if a client's records are out of order.
 //!
-//! Beside them each client reads keys of its own: all that was acknowledged before must be there, and
-//! nothing else but the one record that is on its way.
+//! Each client also reads its private keys. They must hold all acknowledged records, and otherwise at most
+//! the one record that is in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,23 +14,23 @@ use sunstar_client::blocking::Client;
 use sunstar_client::{Command, Options};
 use sunstar_testbed::{Cluster, Progress, work_during};
 
-/// What one client knows of its appends.
+/// The results of one client's appends.
 #[derive(Debug, Default)]
 pub struct Ledger {
     /// By key: (length answered, record), in the order of acknowledgement.
     acknowledged: BTreeMap<String, Vec<(u64, String)>>,
-    /// What was said of appends that were not acknowledged, and of reads that were not answered.
+    /// The errors of failed appends and reads.
     pub failures: Vec<String>,
 }
 
 impl Ledger {
-    /// Appends acknowledged.
+    /// Returns the number of acknowledged appends.
     pub fn count(&self) -> usize {
         self.acknowledged.values().map(Vec::len).sum()
     }
 
-    /// What is wrong with what was found at a key of the client's own while one record is on its way to
-    /// it: all that was acknowledged must be there.
+    /// Returns an error message unless a private key holds all acknowledged records, plus at most one in
+    /// flight.
     fn contradiction(&self, key: &str, found: &[u8]) -> Option<String> {
         let records = self.acknowledged.get(key).map_or(&[][..], Vec::as_slice);
         let (length, found_length) = (records.len() * RECORD, found.len());
@@ -72,10 +70,7 @@ pub fn assert_appends_survive(
 fn append_until_stopped(targets: &[String], client: usize, progress: &Progress) -> Ledger {
     let mut ledger = Ledger::default();
     let mut connection = connect(targets, client);
-    for round in 0.. {
-        if progress.is_stopped() {
-            break;
-        }
+    for round in (0..usize::MAX).take_while(|_| !progress.is_stopped()) {
         let submitted: Vec<_> = (0..2 * LANES)
             .map(|lane| {
                 let key = key(client, round, lane);
@@ -122,7 +117,7 @@ fn key(client: usize, round: usize, lane: usize) -> String {
     }
 }
 
-/// Demands that every acknowledged append is found exactly once, where its answer says, that no
+/// Asserts that every acknowledged append is found exactly once, where its answer says, that no
 /// append failed or is in doubt, and that nothing else is found.
 pub fn assert_all_found(targets: &[String], ledgers: &[Ledger]) {
     let failures: Vec<_> = ledgers.iter().flat_map(|ledger| &ledger.failures).collect();
@@ -166,7 +161,7 @@ fn assert_each_once(key: &str, value: &str, mut acknowledged: Vec<(u64, &str)>) 
     assert_in_order(key, &found);
 }
 
-/// One client appends one record after another: so they stand.
+/// Asserts that each client's records appear in the order of their numbers.
 fn assert_in_order(key: &str, found: &[&str]) {
     let mut last: BTreeMap<&str, &str> = BTreeMap::new();
     for record in found {
@@ -184,11 +179,8 @@ const ROUNDS_PER_KEY: usize = 1_000;
 
 #[test]
 fn a_value_as_acknowledged_passes() {
-    assert_each_once(
-        "k",
-        "c000n000000;c001n000000;",
-        vec![(24, "c001n000000;"), (12, "c000n000000;")],
-    );
+    let acknowledged = vec![(24, "c001n000000;"), (12, "c000n000000;")];
+    assert_each_once("k", "c000n000000;c001n000000;", acknowledged);
 }
 
 #[test]

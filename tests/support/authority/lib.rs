@@ -8,7 +8,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// The [forms](form) that a node at 127.0.0.1 serves on every port.
+/// The certificate [fixtures](form) that a node at 127.0.0.1 can serve on every port.
 pub const SERVED_FORMS: [&str; 16] = [
     "usual",
     "servers-only",
@@ -34,7 +34,7 @@ pub fn form(name: &str) -> (PathBuf, PathBuf) {
     (path.with_extension("pem"), path.with_extension("ca.pem"))
 }
 
-/// What `openssl verify` says of chains. `chains/make.sh` describes the lines.
+/// The verdicts of `openssl verify` on certificate chains. `chains/make.sh` describes the lines.
 pub const VERDICTS: &str = include_str!("chains/verdicts.txt");
 
 /// Certificates from `chains/make.sh` in PEM, by names with spaces between them. `key` is the key of all leaves.
@@ -49,7 +49,7 @@ pub fn chain(names: &str) -> String {
 /// An authority with a new key.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
-    /// Its certificate.
+    /// The path of the authority's certificate.
     pub file: PathBuf,
 }
 
@@ -72,7 +72,7 @@ impl Authority {
         self.issue_until(name, hosts, 2100)
     }
 
-    /// The same, valid until the beginning of `year`.
+    /// Writes a certificate like `issue`, valid until the beginning of `year`.
     pub fn issue_until(&self, name: &str, hosts: &[&str], year: i32) -> PathBuf {
         let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("host names");

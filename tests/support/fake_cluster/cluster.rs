@@ -1,5 +1,5 @@
-//! A cluster in one struct, for tests: groups with leaders, sessions and one shared store, which
-//! answers frames as servers must and misbehaves as servers may.
+//! An in-memory fake cluster with groups, leaders, sessions and one shared store. It answers frames according
+//! to the protocol, and injects the faults that real servers may show.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,14 @@ use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 use sunstar_wire::resp::{Protocol, Writer};
 
-/// What goes wrong, in percent of frames.
+/// The faults to inject. Numbers are probabilities per frame, in percent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
-    /// No node has room for anything but reads.
+    /// Whether all disks are full, so that only reads succeed.
     pub disks_full: bool,
-    /// Refused with a fate that says that nothing happened.
+    /// The frame is rejected with an outcome which guarantees that nothing was executed.
     pub refused: u32,
-    /// Answered `Unknown`; half of them are executed nevertheless.
+    /// The frame is answered with `Unknown`, and executed in half of the cases.
     pub doubtful: u32,
     /// The leader changes.
     pub leader_changes: u32,
@@ -34,13 +34,13 @@ pub struct Faults {
     pub members_change: u32,
     /// All sessions of the group end.
     pub sessions_end: u32,
-    /// A slot sets out for another group, or arrives; half of the time the map says so.
+    /// A slot starts or finishes a move. Half of the time, a new map is published.
     pub slots_move: u32,
-    /// Of writes: there is no room for this one's reply, nor for those behind it.
+    /// A write, and those after it in its frame, are rejected because their replies do not fit.
     pub replies_full: u32,
-    /// Of writes: it is executed, and answered `ReplyFull` as by a server of commit d15a47d.
+    /// A write is executed but answered with `ReplyFull`, as by a server of commit d15a47d.
     pub replies_left_out: u32,
-    /// Answers about slots served elsewhere that do not say where.
+    /// A `WrongSlot` answer omits the slot's owner.
     pub owner_unsaid: u32,
 }
 
@@ -62,18 +62,19 @@ type Remembered = (Answer, Option<Vec<u8>>);
 #[derive(Debug, Default)]
 struct Connection {
     node: NodeId,
-    /// Where it was handed to by its hello.
+    /// The core to which the handshake assigned the connection.
     core: CoreId,
     input: AlignedBuf,
 }
 
+#[derive(Default)]
 pub struct FakeCluster {
     pub random: fastrand::Rng,
     pub faults: Faults,
     nodes: u64,
     /// How many cores each node runs.
     pub smp: u16,
-    /// Whether maps say so.
+    /// Whether shard maps omit the core count.
     pub smp_unsaid: bool,
     /// Whether each member of a group is one of its leaders.
     pub all_lead: bool,
@@ -81,7 +82,7 @@ pub struct FakeCluster {
     pub deposed: Option<NodeId>,
     /// A node that takes connections and answers nothing.
     pub stopped: Option<NodeId>,
-    /// A follower that answers as the leader would, and names that. For clients that only read.
+    /// A follower that executes requests and names the leader in its replies. Only for read-only clients.
     pub serving_follower: Option<NodeId>,
     /// Whether frames of writes are refused unless they hold only deletes.
     pub memory_full: bool,
@@ -91,18 +92,18 @@ pub struct FakeCluster {
     pub addresses: Vec<String>,
     epoch: u64,
     groups: BTreeMap<GroupId, Group>,
-    /// Who owns each slot.
+    /// The actual owner of each slot.
     owners: Vec<GroupId>,
-    /// Who owns each slot as the newest map has it: of the past while `slots_move`.
+    /// The owner of each slot in the published map, which may be stale under `slots_move`.
     map: Vec<GroupId>,
-    /// Slots that nobody serves, and where they go.
+    /// The destination of each moving slot. No group serves such a slot.
     on_their_way: BTreeMap<u16, GroupId>,
     /// Slots that were asked for.
     asked: BTreeSet<u16>,
-    /// Shared by the groups: what a slot holds is where it is served.
+    /// The keys of all groups. They are shared, so a slot move copies nothing.
     pub store: BTreeMap<Vec<u8>, Vec<u8>>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Maps asked for.
+    /// The number of shard map requests.
     pub map_requests: u64,
     /// Frames of writes seen, repetitions included.
     pub write_frames: u64,
@@ -114,7 +115,7 @@ pub struct FakeCluster {
     pub logged_reads: u64,
     /// Requests that came on a connection to another core than their group's.
     pub forwarded: u64,
-    /// Commands found in their session's results.
+    /// The number of retried commands that were answered from their session's stored results.
     pub repetitions: u64,
 }
 
@@ -131,36 +132,18 @@ impl FakeCluster {
         };
         Self {
             random: fastrand::Rng::with_seed(seed),
-            faults: Faults::default(),
             nodes,
             smp: 1,
-            smp_unsaid: false,
-            all_lead: false,
-            deposed: None,
-            stopped: None,
-            serving_follower: None,
-            memory_full: false,
-            mute: BTreeSet::new(),
             addresses: (1..=nodes).map(|node| format!("node-{node}")).collect(),
             epoch: 1,
             groups: (0..groups).map(|number| (GroupId(number + 1), group(number))).collect(),
             map: owners.clone(),
             owners,
-            on_their_way: BTreeMap::new(),
-            asked: BTreeSet::new(),
-            store: BTreeMap::new(),
-            connections: BTreeMap::new(),
-            map_requests: 0,
-            write_frames: 0,
-            writes_by_node: BTreeMap::new(),
-            read_frames: 0,
-            logged_reads: 0,
-            forwarded: 0,
-            repetitions: 0,
+            ..Self::default()
         }
     }
 
-    /// Someone connects to the node at `address`.
+    /// Registers a new connection to the node at `address`.
     pub fn connect(&mut self, connection: ConnectionId, address: &str) {
         let position = self.addresses.iter().position(|own| own == address);
         let node = NodeId(position.expect("an address of this cluster") as u64 + 1);
@@ -175,7 +158,7 @@ impl FakeCluster {
         self.groups.get_mut(&group).expect("known").leader = leader;
     }
 
-    /// The group has replicas on `members` alone; the first leads.
+    /// Moves a group's replicas to `members`, and makes the first one the leader.
     pub fn move_group(&mut self, group: GroupId, members: &[NodeId]) {
         self.epoch += 1;
         let group = self.groups.get_mut(&group).expect("known");
@@ -190,7 +173,7 @@ impl FakeCluster {
         self.groups.values().map(|group| group.sessions.len()).sum()
     }
 
-    /// Handles what came in; what goes out.
+    /// Handles received bytes, and returns the bytes to send back.
     pub fn receive(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(state) = self.connections.get_mut(&connection) else { return out };
@@ -283,14 +266,8 @@ impl FakeCluster {
         execute: impl FnOnce(&mut Self, &mut ReplyHead, &mut ReplyBuilder),
     ) {
         self.disturb(group);
-        let mut head = ReplyHead {
-            request,
-            group,
-            outcome: Fate::Ok,
-            session: SessionId(0),
-            leader: NodeId(0),
-            epoch: self.epoch,
-        };
+        let (session, leader, epoch) = (SessionId(0), NodeId(0), self.epoch);
+        let mut head = ReplyHead { request, group, outcome: Fate::Ok, session, leader, epoch };
         let mut builder = ReplyBuilder::new();
         let known = self.groups.get(&group).map(|group| (group.leader, &group.members));
         let Some((leader, members)) = known else {
@@ -342,7 +319,7 @@ impl FakeCluster {
         }
     }
 
-    /// A slot that was asked for goes a step further.
+    /// Starts or finishes the move of a random slot that clients have used.
     fn move_some_slot(&mut self) {
         let Some(at) = self.asked.len().checked_sub(1) else { return };
         let slot = *self.asked.iter().nth(self.random.usize(0..=at)).expect("in range");
@@ -358,21 +335,21 @@ impl FakeCluster {
         }
     }
 
-    /// The slot is on its way to `group`: neither that nor its owner serves it.
+    /// Starts moving a slot to `group`. Neither the source nor the destination serves it meanwhile.
     pub fn set_out(&mut self, slot: u16, group: GroupId) {
         if self.owners[usize::from(slot)] != group {
             self.on_their_way.insert(slot, group);
         }
     }
 
-    /// The slot arrives where it was on its way to.
+    /// Finishes the move of a slot.
     pub fn arrive(&mut self, slot: u16) {
         if let Some(group) = self.on_their_way.remove(&slot) {
             self.owners[usize::from(slot)] = group;
         }
     }
 
-    /// A new map tells of all movements, finished or not.
+    /// Publishes a new map that includes all moves, finished or not.
     pub fn publish(&mut self) {
         self.epoch += 1;
         self.map.clone_from(&self.owners);
@@ -381,8 +358,7 @@ impl FakeCluster {
         }
     }
 
-    /// All slots are owned by `group`, at once; the others are not listed any more and have no
-    /// replicas.
+    /// Gives all slots to `group` at once, and removes all other groups.
     pub fn merge_into(&mut self, group: GroupId) {
         self.on_their_way.clear();
         self.owners.fill(group);
@@ -390,7 +366,7 @@ impl FakeCluster {
         self.publish();
     }
 
-    /// All slots are owned by the group that follows, round and round.
+    /// Gives each slot to the group after its current owner, wrapping around.
     pub fn rotate_owners(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
         for owner in &mut self.owners {
@@ -403,7 +379,7 @@ impl FakeCluster {
         self.random.u32(0..100) < percent
     }
 
-    /// Whom to ask for `slot` instead of `group`; `None`: nobody, it serves the slot.
+    /// Returns the group to redirect to (0 if withheld), or `None` if `group` serves the slot of `key`.
     fn elsewhere(&mut self, group: GroupId, key: &[u8]) -> Option<i64> {
         let slot = Slot::of_key(key).number();
         self.asked.insert(slot);
@@ -443,12 +419,11 @@ impl FakeCluster {
                 self.repetitions += 1;
                 first.clone()
             } else {
-                let aborted = || (Status::Aborted, 0);
                 let (status, number) = match failure {
                     Some((at, status, number)) if at == position || status == Status::WrongSlot => {
                         (status, number)
                     }
-                    Some(_) => aborted(),
+                    Some(_) => (Status::Aborted, 0),
                     None if is_full => (Status::WindowExceeded, 0),
                     None => self.apply(id, &operation),
                 };
@@ -479,7 +454,7 @@ impl FakeCluster {
         reply
     }
 
-    /// The first command of an atomic batch that fails, and how; nothing is changed.
+    /// Trial-runs an atomic batch, and returns the position and result of the first failing command.
     fn rehearse(&mut self, group: GroupId, batch: &WriteBatch<'_>) -> Option<(u32, Status, i64)> {
         let before = self.store.clone();
         let failure = (0..).zip(batch.operations()).find_map(|(at, operation)| {
@@ -501,7 +476,7 @@ impl FakeCluster {
         match operation.kind {
             OperationKind::Compare if holds => return (Status::Ok, 0),
             OperationKind::Compare => return (Status::CompareFailed, 0),
-            // One hit, or one miss.
+            // The number encodes one keyspace hit or one miss.
             OperationKind::Call if self.store.contains_key(operation.key) => {
                 return (Status::Ok, 1);
             }
@@ -533,12 +508,8 @@ impl FakeCluster {
     }
 
     fn read(&mut self, group: GroupId, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
-        let mut answer = Answer {
-            status: Status::Ok,
-            number: 0,
-            index: Index(self.groups[&group].index),
-            position: 0,
-        };
+        let index = Index(self.groups[&group].index);
+        let mut answer = Answer { status: Status::Ok, number: 0, index, position: 0 };
         if let Some(named) = self.elsewhere(group, operation.key) {
             (answer.status, answer.number) = (Status::WrongSlot, named);
             return builder.push(answer, None);
@@ -585,7 +556,7 @@ impl FakeCluster {
     }
 }
 
-/// The group that a request is for; `None`: the map is wanted.
+/// Returns the group that a request addresses, or `None` for a shard map request.
 const fn group_of(request: &Request<'_>) -> Option<GroupId> {
     match request {
         Request::Map { .. } => None,

@@ -1,4 +1,4 @@
-//! A cluster in one struct, and real sockets in front of it, for the tests of the client, the Redis gateway
+//! An in-memory fake cluster and a socket server for it, used by the tests of the client, the Redis gateway
 //! and the load engine.
 #![expect(missing_docs, reason = "a test fixture")]
 

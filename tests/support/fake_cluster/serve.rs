@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 
@@ -13,7 +12,7 @@ use super::cluster::{FakeCluster, Faults};
 
 /// A cluster that serves until it is stopped or dropped.
 pub struct Served {
-    /// Where its nodes listen.
+    /// The listen addresses of the nodes.
     pub addresses: Vec<String>,
     /// Closed to stop the thread.
     _stop: UnixStream,
@@ -21,7 +20,7 @@ pub struct Served {
 }
 
 impl Served {
-    /// Three nodes with three groups.
+    /// Starts serving three nodes with three groups.
     #[expect(clippy::disallowed_methods, reason = "a server of its own beside the test")]
     pub fn start(seed: u64, faults: Faults) -> Self {
         let listen = || TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -52,9 +51,7 @@ fn serve(mut cluster: FakeCluster, listeners: &[TcpListener], stopped: &UnixStre
         let mut waiting: Vec<PollFd<'_>> = vec![PollFd::new(stopped, PollFlags::IN)];
         waiting.extend(listeners.iter().map(|socket| PollFd::new(socket, PollFlags::IN)));
         let streams_from = waiting.len();
-        waiting.extend(
-            streams.iter().map(|(_, s)| PollFd::from_borrowed_fd(s.as_fd(), PollFlags::IN)),
-        );
+        waiting.extend(streams.iter().map(|(_, stream)| PollFd::new(stream, PollFlags::IN)));
         poll(&mut waiting, None).expect("polls");
         let ready: Vec<bool> = waiting.iter().map(|fd| !fd.revents().is_empty()).collect();
         if ready[0] {
@@ -75,7 +72,7 @@ fn serve(mut cluster: FakeCluster, listeners: &[TcpListener], stopped: &UnixStre
     }
 }
 
-/// Answers what came in; false once the connection is over.
+/// Answers the received requests. Returns false once the connection is closed.
 fn answer(cluster: &mut FakeCluster, connection: ConnectionId, stream: &mut TcpStream) -> bool {
     let mut buffer = vec![0; 64 << 10];
     let count = match stream.read(&mut buffer) {

@@ -1,4 +1,4 @@
-//! Loopback addresses that no other thread or process that uses the testbed is given.
+//! Allocates loopback addresses that are unique among all threads and processes that use the testbed.
 //!
 //! A port that is merely free now may be taken before its node listens, or while that node is down. So ports
 //! are reserved, in blocks.
@@ -61,10 +61,10 @@ fn is_free(address: SocketAddr) -> bool {
     sockopt::set_socket_reuseaddr(&socket, true).and_then(|()| bind(&socket, &address)).is_ok()
 }
 
-/// Below those that the kernel picks for outgoing connections, so that a restarted node finds its own free.
+/// The ports to allocate. They lie below the ephemeral range, so that a restarted node finds its ports free.
 const PORTS: Range<u16> = 10_000..32_752;
 
-/// Enough for three nodes and their proxies. Each block costs a descriptor.
+/// The ports per block: enough for three nodes and their proxies. Each block costs a descriptor.
 const BLOCK_PORTS: u16 = 16;
 
 #[cfg(test)]
@@ -86,7 +86,7 @@ mod tests {
     fn a_port_that_a_stranger_listens_on_is_skipped() {
         let mut next = free_address();
         next.set_port(next.port() + 1);
-        // If this fails, a real stranger is there.
+        // If the bind fails, another program already listens on the port.
         let _stranger = TcpListener::bind(next);
         assert_ne!(free_address(), next);
     }

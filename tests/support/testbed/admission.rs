@@ -1,4 +1,4 @@
-//! Bounds the nodes that tests run at once by the machine's means, however many threads and processes run the tests.
+//! Limits the number of concurrent test nodes to the machine's capacity, across all threads and processes.
 //!
 //! The machine has a number of permits. A test takes one for each node of its first cluster, and keeps them until its
 //! thread ends. It waits only once, so no test waits for another that waits for it.
@@ -15,7 +15,7 @@ use crate::reservation::{is_test_thread, reserve};
 
 /// The nodes of tests mostly wait for timers. With more, a busy machine upsets their elections.
 const NODES_PER_CPU: u64 = 6;
-/// The gate compiles beside its tests.
+/// The lower limit for the project's checks, which compile while their tests run.
 const NODES_PER_CPU_IN_CHECKS: u64 = 4;
 const MEMORY_PER_NODE: u64 = 512 << 20;
 /// The descriptors that a test holds for a node: its watchdog's pipe, connections and proxies.

@@ -1,4 +1,4 @@
-//! A wrong wall clock for one node, without root: `clock.c` is preloaded into its process.
+//! Shifts the wall clock of one node without root, by preloading `clock.c` into its process.
 //!
 //! The clock runs at the usual rate, and the clocks that count elapsed time stay right. A statically linked
 //! program is not affected.
@@ -40,7 +40,7 @@ impl ShiftedClock {
         clock
     }
 
-    /// Sets it `offset_ms` ahead of the machine's clock. A running node sees that at once.
+    /// Sets the node's clock `offset_ms` ahead of the machine's. A running node sees the change at once.
     #[expect(clippy::host_endian_bytes, reason = "the node reads it as an integer in its memory")]
     pub fn set_offset_ms(&self, offset_ms: i64) {
         self.file.write_all_at(&offset_ms.to_ne_bytes(), 0).expect("a writable file");

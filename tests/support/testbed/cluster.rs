@@ -1,4 +1,4 @@
-//! Some nodes that know each other, under one directory.
+//! A test cluster: a set of nodes whose files share one directory.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,7 +14,7 @@ use crate::node::Node;
 use crate::status::NodeStatus;
 use crate::wait::{wait_for, wait_until};
 
-/// What a cluster consists of.
+/// The size of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Nodes at the first start.
@@ -26,7 +26,7 @@ pub struct Shape {
 /// A cluster. Its nodes are addressed by position, from 0, and killed when it is dropped.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Dropped first: the processes end before their files go.
+    /// The nodes. They are dropped first, so that their processes exit before their files are removed.
     nodes: Vec<Node>,
     directory: PathBuf,
     temporary: Option<TempDir>,
@@ -63,7 +63,7 @@ impl Cluster {
         self.introduce_as(|config| (config.peer, config.client));
     }
 
-    /// The same with other peer and client addresses, such as those of proxies or host names.
+    /// Sets `--initial-nodes` to the peer and client addresses from `reached_at`, such as proxies or host names.
     pub fn introduce_as<A: Display>(&mut self, mut reached_at: impl FnMut(&NodeConfig) -> (A, A)) {
         let entry = |config: &NodeConfig| {
             let (peer, client) = reached_at(config);
@@ -80,7 +80,7 @@ impl Cluster {
         }
     }
 
-    /// The same for flags that are written as `--flag=value` or `--switch`.
+    /// Sets flags of every node, written as `--flag=value` or `--switch`.
     pub fn pass(&mut self, arguments: &[&str]) {
         for node in &mut self.nodes {
             node.config_mut().pass(arguments);
@@ -94,7 +94,7 @@ impl Cluster {
         }
     }
 
-    /// Has every node serve clients of Redis from its next start on; returns where.
+    /// Gives every node a Redis port from its next start on, and returns the addresses.
     pub fn serve_resp(&mut self) -> Vec<SocketAddr> {
         let address = |node: &mut Node| *node.config_mut().resp.get_or_insert_with(free_address);
         self.nodes.iter_mut().map(address).collect()
@@ -119,8 +119,8 @@ impl Cluster {
         self.nodes.iter_mut().filter(|node| node.is_started()).for_each(Node::kill);
     }
 
-    /// Settings for a further node: those of the last one, which it joins through, with addresses and files of
-    /// its own.
+    /// Returns the settings for a new node that joins through the last one. It gets that node's flags, and
+    /// its own addresses and files.
     pub fn config_to_join(&self, id: u64) -> NodeConfig {
         let last = self.nodes.last().expect("some node").config();
         let mut config = NodeConfig {
@@ -139,7 +139,7 @@ impl Cluster {
         self.nodes.last_mut().expect("just added")
     }
 
-    /// Has a further node with `smp` cores join, and waits until it is ready.
+    /// Joins a new node with `smp` cores, and waits until it is ready.
     #[track_caller]
     pub fn join(&mut self, id: u64, smp: usize) {
         let node = self.add(self.config_to_join(id));
@@ -148,27 +148,27 @@ impl Cluster {
         node.await_ready();
     }
 
-    /// Takes a node out, as it is; those behind it move up.
+    /// Removes a node from the list without stopping it. Later nodes move up one position.
     pub fn remove(&mut self, position: usize) -> Node {
         self.nodes.remove(position)
     }
 
-    /// Where its files are.
+    /// Returns the cluster's directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// One node.
+    /// Returns the node at `position`.
     pub fn node(&mut self, position: usize) -> &mut Node {
         &mut self.nodes[position]
     }
 
-    /// All nodes, to look at them.
+    /// Returns all nodes.
     pub fn all(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// All nodes, to change them.
+    /// Returns all nodes mutably.
     pub fn nodes(&mut self) -> &mut [Node] {
         &mut self.nodes
     }
@@ -227,7 +227,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until no node that answers takes the one at this position to be up.
+    /// Waits until all responding nodes consider the node at `position` down.
     #[track_caller]
     pub fn await_loss_of(&self, position: usize) {
         let lost = self.nodes[position].config().id;
@@ -240,7 +240,7 @@ impl Cluster {
     /// Waits until all replicas of every group have applied the same entries. There must be no load.
     ///
     /// # Panics
-    /// If their states differ then.
+    /// If replicas with the same applied index have different states.
     #[track_caller]
     pub fn assert_replicas_agree(&self) {
         let is_level = |replicas: &Vec<(u64, String)>| {

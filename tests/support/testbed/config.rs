@@ -1,4 +1,4 @@
-//! What a node is started with.
+//! The command line and environment of a test node.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,16 +12,16 @@ use crate::process;
 
 const INITIAL_STATE: &str = "SUNSTAR_CLUSTER_INITIAL_STATE";
 
-/// What a node is started with. Any of it may change between two starts.
+/// A node's settings. They may be changed between starts.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The server's program, of any release.
     pub program: PathBuf,
-    /// Its number: 1 for `n1`.
+    /// The node ID: 1 for `n1`.
     pub id: u64,
     /// `--data-dir`, which may hold data already.
     pub data_dir: PathBuf,
-    /// The file that its output is appended to.
+    /// The file that the node's output is appended to.
     pub log: PathBuf,
     /// `--client-addr`.
     pub client: SocketAddr,
@@ -34,12 +34,12 @@ pub struct NodeConfig {
     /// All other flags, by their names without dashes. An entry also overrides the flag of a field above, and
     /// `None` omits the flag.
     pub flags: BTreeMap<String, Option<String>>,
-    /// Variables besides those that it inherits. They do not reach the wrapper.
+    /// Additional environment variables for the node. The wrapper does not get them.
     pub environment: BTreeMap<String, String>,
     /// Words before the program, such as `nsenter --net=…` or `taskset -c 1`. The wrapper must replace itself
     /// with the program, or signals miss the node.
     pub wrapper: Vec<String>,
-    /// Whether it gets a process group of its own, so that Ctrl-C does not reach it.
+    /// Whether the node runs in its own process group, so that Ctrl-C does not reach it.
     pub own_process_group: bool,
 }
 
@@ -63,18 +63,18 @@ impl NodeConfig {
         };
         config.set("overprovisioned", true).set("smp", 1).set("cluster-name", "tested");
         config.set("memory", "512MiB").set("log-segment-bytes", "32MiB");
-        // A first start then takes no pause. It is a variable, since older releases would refuse the flag.
+        // This skips the pause at a first start. A variable is used because older releases would reject the flag.
         config.environment.insert(INITIAL_STATE.to_owned(), "new".to_owned());
         config
     }
 
-    /// Has it listen for former peers before it founds a cluster, as a node does by default.
+    /// Makes the node listen for former peers before it founds a cluster, which is the server's default.
     pub fn listen_at_first_start(&mut self) -> &mut Self {
         self.environment.remove(INITIAL_STATE);
         self
     }
 
-    /// Its name, such as `n1`.
+    /// Returns the node's name, such as `n1`.
     pub fn name(&self) -> String {
         format!("n{}", self.id)
     }
@@ -110,12 +110,12 @@ impl NodeConfig {
         self
     }
 
-    /// Has it join the cluster of the node that is administered at `admin`, in place of founding one.
+    /// Makes the node join through the admin address `admin`, instead of founding a cluster.
     pub fn join_through(&mut self, admin: SocketAddr) -> &mut Self {
         self.unset("initial-nodes").set("join", admin)
     }
 
-    /// All its flags, each as `--flag=value`.
+    /// Returns all flags, each as `--flag=value`.
     pub fn arguments(&self) -> Vec<String> {
         let mut flags = BTreeMap::from([
             ("node-id", Some(self.name())),
@@ -147,7 +147,7 @@ impl NodeConfig {
         command
     }
 
-    /// Runs such a subcommand with `more` arguments: how it ended, and its output followed by its errors.
+    /// Runs a subcommand with the node's flags and `more`. Returns the exit status, and stdout followed by stderr.
     ///
     /// # Panics
     /// If the program cannot be run.

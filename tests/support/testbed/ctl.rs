@@ -1,4 +1,4 @@
-//! `sunstar ctl`.
+//! Runs `sunstar ctl` against test nodes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -32,14 +32,14 @@ impl Ctl {
         command
     }
 
-    /// The same with `--output json`.
+    /// Returns the `sunstar ctl` command line with `--output json`.
     pub fn json_command(&self, words: &[impl AsRef<str>]) -> Command {
         let mut command = self.command(words);
         command.args(["--output", "json"]);
         command
     }
 
-    /// Runs it: the exit code and the JSON printed, which is null after a wrong command line (code 2).
+    /// Runs `ctl`, and returns its exit code and JSON output. The JSON is null after a usage error (code 2).
     ///
     /// # Panics
     /// If the program cannot be run, or prints something else.
@@ -54,7 +54,7 @@ impl Ctl {
         }
     }
 
-    /// Runs it, and returns the JSON printed.
+    /// Runs `ctl`, and returns its JSON output.
     ///
     /// # Panics
     /// If it does not succeed.

@@ -1,4 +1,4 @@
-//! How far the tests go that repeat one check over many seeds.
+//! Chooses between quick and full runs of tests that repeat a check over many seeds.
 
 /// Returns `quick` for a plain `cargo test`, and `whole` if `SUNSTAR_TESTBED_WHOLE` is set, as it is in all tiers of checks.
 pub fn extent<T>(quick: T, whole: T) -> T {

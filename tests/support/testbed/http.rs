@@ -1,4 +1,4 @@
-//! Requests to an administration port, in HTTP/1.0, whose body simply ends with the connection.
+//! A minimal HTTP/1.0 client for admin ports. A response body ends when the connection closes.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

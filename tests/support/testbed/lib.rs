@@ -1,4 +1,4 @@
-//! The one way in which tests, checks and benchmarks start real nodes and talk to them.
+//! The library with which all tests, checks and benchmarks start real nodes and talk to them.
 //!
 //! ```text
 //!  Testbed ─► Cluster ─► Node ─► Process      a program · its nodes · one's settings · one life of it
@@ -24,8 +24,8 @@
 //! The testbed knows the server only as a program, so it runs any release. Its processes are killed when
 //! their owner is dropped, and when this process ends in whatever way.
 //!
-//! What a test cannot go on without panics. For programs that report errors, the `try_` functions and
-//! [`wait::poll`] do not. Nothing sleeps in place of a condition, and [`wait::TIMEOUT`] only ends what has failed.
+//! Most functions panic on failure. The `try_` functions and [`wait::poll`] do not, for programs that report
+//! errors. Every wait is for a condition, and [`wait::TIMEOUT`] only ends tests that have failed.
 
 mod address;
 mod admission;

@@ -1,4 +1,4 @@
-//! What tests must not assume of the machine that runs them.
+//! Adapts tests to the host machine, which may lack `io_uring` or keep directories on tmpfs.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -8,13 +8,13 @@ use rustix::io::Errno;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 use tempfile::TempDir;
 
-/// The gate sets this variable, so that no test stands aside there.
+/// The variable that forbids skipping `io_uring` tests. The gate checks set it.
 const DEMAND: &str = "SUNSTAR_TESTBED_DEMAND_IO_URING";
 
-/// For tests of `io_uring` and glommio themselves: returns what was `opened`, or says that the test stands aside.
+/// Returns the `opened` value for a test of `io_uring` or glommio, or prints that the test is skipped.
 ///
 /// # Panics
-/// If it was refused, and `SUNSTAR_TESTBED_DEMAND_IO_URING` is set.
+/// If `opened` is an error, and `SUNSTAR_TESTBED_DEMAND_IO_URING` is set.
 pub fn or_stand_aside<T>(opened: Result<T, impl Display>) -> Option<T> {
     let announce = |why: &_| {
         assert!(std::env::var_os(DEMAND).is_none(), "{DEMAND} is set, but: {why}");

@@ -1,4 +1,4 @@
-//! One node: its settings, and the process that runs it, if one does.
+//! A test node: its settings and its process.
 
 use std::io;
 use std::process::ExitStatus;
@@ -16,7 +16,7 @@ use crate::wait::{wait_for, wait_until};
 #[derive(Debug)]
 pub struct Node {
     config: NodeConfig,
-    /// There from a start until it is killed or its exit is awaited, even if it has ended by itself.
+    /// The process, kept from a start until it is killed or awaited, even if it has exited.
     process: Option<Process>,
     /// How many bytes the log had at the last start.
     log_start: u64,
@@ -28,17 +28,17 @@ impl Node {
         Self { config, process: None, log_start: 0 }
     }
 
-    /// Its settings.
+    /// Returns the node's settings.
     pub fn config(&self) -> &NodeConfig {
         &self.config
     }
 
-    /// Its settings, to change them for the next start.
+    /// Returns the node's settings mutably. Changes apply from the next start.
     pub fn config_mut(&mut self) -> &mut NodeConfig {
         &mut self.config
     }
 
-    /// Starts its process, on the directory that the last one left. Does not wait for it.
+    /// Starts the node's process on its existing data directory, without waiting for readiness.
     ///
     /// # Panics
     /// If it has a process already, or the program cannot be run.
@@ -46,7 +46,7 @@ impl Node {
         self.try_start().expect("the server's program runs");
     }
 
-    /// The same, for programs that report errors.
+    /// Starts the node like `start`, but returns I/O errors.
     ///
     /// # Errors
     /// If the log cannot be opened, or the program cannot be run.
@@ -58,28 +58,28 @@ impl Node {
         Ok(())
     }
 
-    /// Its process.
+    /// Returns the node's process.
     #[track_caller]
     pub fn process(&self) -> &Process {
         self.process.as_ref().expect("a node that was started")
     }
 
-    /// Whether it has a process, though that may have ended by itself.
+    /// Returns whether the node has a process, even one that has exited.
     pub fn is_started(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Whether it has a process that has not ended.
+    /// Returns whether the node's process is running.
     pub fn is_running(&mut self) -> bool {
         self.is_started() && self.exit_status().is_none()
     }
 
-    /// How its process ended, if it has one that has.
+    /// Returns the exit status, if the node's process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.process.as_mut()?.exit_status()
     }
 
-    /// SIGKILL: as if its power failed, but for what the kernel holds.
+    /// Sends SIGKILL, which resembles a power failure except that the kernel's caches survive.
     #[track_caller]
     pub fn kill(&mut self) {
         self.process.take().expect("a node that was started").kill();
@@ -107,29 +107,29 @@ impl Node {
         assert!(status.code() == Some(1) && log.contains(cause), "{cause}: {status}\n{log}");
     }
 
-    /// SIGTERM; waits for its end.
+    /// Sends SIGTERM, and waits for the process to exit.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
         self.process().signal(Signal::TERM);
         self.await_exit()
     }
 
-    /// SIGSTOP; returns when it stands still.
+    /// Sends SIGSTOP, and waits until the process has stopped.
     pub fn pause(&self) {
         self.process().pause();
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.process().signal(Signal::CONT);
     }
 
-    /// SIGHUP, on which it reloads its settings.
+    /// Sends SIGHUP, which makes the node reload its settings.
     pub fn hang_up(&self) {
         self.process().signal(Signal::HUP);
     }
 
-    /// Waits for its process to end by itself.
+    /// Waits for the node's process to exit by itself.
     #[track_caller]
     pub fn await_exit(&mut self) -> ExitStatus {
         assert!(self.is_started(), "{} was not started", self.config.name());
@@ -138,7 +138,7 @@ impl Node {
         status
     }
 
-    /// Waits until it is ready.
+    /// Waits until the node is ready.
     ///
     /// # Panics
     /// If it ends instead.
@@ -151,12 +151,12 @@ impl Node {
         });
     }
 
-    /// Whether `/readyz` says so.
+    /// Returns whether `/readyz` responds with 200.
     pub fn is_ready(&self) -> bool {
         http::get(self.config.admin, "/readyz").is_ok_and(|(code, _)| code == 200)
     }
 
-    /// What it says of itself; nothing while it is down or recovers.
+    /// Returns the node's `/status`, or `None` while it is down or recovering.
     pub fn status(&self) -> Option<NodeStatus> {
         NodeStatus::at(self.config.admin)
     }
@@ -181,12 +181,12 @@ impl Node {
         Ctl::new(&self.config.program, [self.config.admin])
     }
 
-    /// All that it has logged.
+    /// Returns the node's whole log.
     pub fn log(&self) -> String {
         self.log_from(0)
     }
 
-    /// What it has logged since its last start.
+    /// Returns the node's log since its last start.
     pub fn log_since_start(&self) -> String {
         self.log_from(self.log_start)
     }
@@ -208,11 +208,8 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.process = None;
         if std::thread::panicking() {
-            eprintln!(
-                "--- the log of {} ends:\n{}",
-                self.config.name(),
-                log_tail(&self.config.log)
-            );
+            let tail = log_tail(&self.config.log);
+            eprintln!("--- the log of {} ends:\n{tail}", self.config.name());
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::wait::wait_for;
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    /// There until the child is reaped, after which its id may be another's.
+    /// The watchdog, kept until the child is reaped. After that, the child's PID may be reused.
     watchdog: Option<Child>,
 }
 
@@ -34,7 +34,7 @@ impl Process {
         let mut process = Self { child, watchdog: None };
         let watchdog = Command::new("/bin/sh")
             .args(["-c", "read -r _; kill -9 \"$0\"", &process.pid().to_string()])
-            // Ctrl-C must not end it before it has done its work.
+            // Ctrl-C must not kill the watchdog before it has killed the child.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -54,7 +54,7 @@ impl Process {
         Self::spawn(command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file))
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -69,7 +69,7 @@ impl Process {
         self.child.stdout.take()
     }
 
-    /// Sends it a signal, unless it is known to have ended.
+    /// Sends a signal, unless the process is known to have exited.
     pub fn signal(&self, signal: Signal) {
         if self.watchdog.is_some() {
             rustix::process::kill_process(Pid::from_child(&self.child), signal).expect(OURS);
@@ -90,12 +90,12 @@ impl Process {
         self.wait()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, if the process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect(OURS).map(|_| self.wait())
     }
 
-    /// Waits for it to end by itself.
+    /// Waits for the process to exit by itself.
     ///
     /// # Panics
     /// If it does not within [`TIMEOUT`](crate::wait::TIMEOUT).
@@ -104,7 +104,7 @@ impl Process {
         wait_for(&format!("process {} ends", self.pid()), || self.exit_status())
     }
 
-    /// Waits for its end however long that takes, and returns what it wrote to those outputs that are piped.
+    /// Waits without a timeout for the process to exit, and returns its piped output.
     ///
     /// # Errors
     /// If a pipe cannot be read.
@@ -117,14 +117,14 @@ impl Process {
         Ok(Output { stdout: stdout?, stderr: stderr?, status: self.wait() })
     }
 
-    /// Lets it have at most `count` descriptors open from now on.
+    /// Limits the process to `count` open file descriptors.
     pub fn limit_descriptors(&self, count: u64) {
         let limit = Rlimit { current: Some(count), maximum: Some(count) };
         let pid = Some(Pid::from_child(&self.child));
         rustix::process::prlimit(pid, Resource::Nofile, limit).expect(OURS);
     }
 
-    /// Its resident memory, in bytes.
+    /// Returns the resident memory of the process, in bytes.
     ///
     /// # Panics
     /// If it has ended.
@@ -133,8 +133,8 @@ impl Process {
         resident.trim_end_matches(" kB").parse::<u64>().expect("as proc(5) says") << 10
     }
 
-    /// Whether it has a handler for `signal`. In its first milliseconds no process has; one that is gone counts
-    /// as having one.
+    /// Returns whether the process handles `signal`. That is false in its first milliseconds, and true once
+    /// it no longer exists.
     pub fn catches(&self, signal: Signal) -> bool {
         let mask = self.status_field("SigCgt").and_then(|it| u64::from_str_radix(&it, 16).ok());
         mask.is_none_or(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
@@ -150,7 +150,7 @@ impl Process {
     fn wait(&mut self) -> ExitStatus {
         let status = self.child.wait().expect(OURS);
         if let Some(mut watchdog) = self.watchdog.take() {
-            // Waiting closes its pipe, so it is killed first.
+            // The watchdog is killed first, because `wait` closes its pipe and would trigger it.
             watchdog.kill().and_then(|()| watchdog.wait()).expect(OURS);
         }
         status
@@ -219,7 +219,7 @@ mod tests {
         let mut process = sleeper();
         process.pause();
         assert_eq!(process.status_field("State").unwrap(), "T (stopped)");
-        // The kernel does the same when this process ends.
+        // The kernel also closes this pipe when the parent process exits.
         drop(process.watchdog.as_mut().unwrap().stdin.take());
         assert_eq!(process.await_exit().signal(), Some(Signal::KILL.as_raw()));
     }

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of a server, which delays, loses or changes what passes.
+//! A TCP proxy that can delay, drop or modify the traffic of a server.
 //!
 //! ```text
 //!  client ──► upstream pump ───► server       each connection has two pumps, each in a thread;
@@ -39,7 +39,7 @@ impl Proxy {
         Self::at(free_address(), target, pumps).expect("a reserved port")
     }
 
-    /// The same at an address that clients know already.
+    /// Starts a proxy like `new`, listening at `address`.
     ///
     /// # Errors
     /// If it cannot listen there.
@@ -70,7 +70,7 @@ impl Proxy {
         Self::new(target, move || (pump, pump))
     }
 
-    /// Where it listens.
+    /// Returns the proxy's listen address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }

@@ -1,4 +1,4 @@
-//! Names that only one thread of the machine holds at a time.
+//! Machine-wide exclusive reservations of names.
 //!
 //! A reservation is an abstract Unix socket. The kernel gives its name to one socket in each network namespace, and frees
 //! it however the process ends.

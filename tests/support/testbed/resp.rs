@@ -1,4 +1,4 @@
-//! A blocking client for RESP2 and RESP3 that never retries or redirects: what a test sends is what the server gets.
+//! A blocking client for RESP2 and RESP3 that never retries or follows redirects.
 //!
 //! It shares no code with the server's reader and writer, on purpose: tests judge the server's bytes with it, and a
 //! mistake that both sides made would go unseen.
@@ -25,10 +25,10 @@ impl Connection {
         Self::try_connect(address).expect("the server listens")
     }
 
-    /// The same for a server that may be down.
+    /// Connects to a server that may be down.
     ///
     /// # Errors
-    /// If it is.
+    /// If the connection fails.
     pub fn try_connect(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_nodelay(true)?;
@@ -58,7 +58,7 @@ impl<S: Read + Write> Connection<S> {
         self.ask_all(&[line]).expect("a reply").remove(0)
     }
 
-    /// The same for several commands, which are sent at once.
+    /// Pipelines several commands, and returns the replies in the format of `ask`.
     ///
     /// # Errors
     /// If there is not a reply to each.
@@ -106,7 +106,7 @@ impl<S: Read + Write> Connection<S> {
         Reply::read(&mut self.stream, &mut Vec::new())
     }
 
-    /// The same, as the bytes that came.
+    /// Waits for the next reply or push, and returns its raw bytes.
     ///
     /// # Errors
     /// If the connection fails, or what comes is not RESP.

@@ -1,4 +1,4 @@
-//! What a node says of itself at `/status`, as far as tests look at it. `docs/admin-http.md` has all fields.
+//! The fields of a node's `/status` that tests use. `docs/admin-http.md` lists all fields.
 
 use std::net::SocketAddr;
 
@@ -6,48 +6,48 @@ use serde::Deserialize;
 
 use crate::http;
 
-/// One node.
+/// The status of one node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct NodeStatus {
-    /// Its number.
+    /// The node ID.
     pub node: u64,
-    /// Its cores, in order.
+    /// The status of each core, in order.
     pub cores: Vec<CoreStatus>,
     /// The other nodes; the first release does not list them.
     #[serde(default)]
     pub peers: Vec<Peer>,
-    /// The nodes that it does not let in.
+    /// The nodes that this node rejects.
     pub refused: Vec<RefusedNode>,
 }
 
 /// Another node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Peer {
-    /// Its number.
+    /// The peer's node ID.
     pub node: u64,
-    /// Whether the failure detector takes it to be up.
+    /// Whether the failure detector considers the peer up.
     pub up: bool,
 }
 
-/// A node that is not let in.
+/// A node whose connections are rejected.
 #[derive(Clone, Debug, Deserialize)]
 pub struct RefusedNode {
-    /// Its number.
+    /// The rejected node's ID.
     pub node: u64,
-    /// Which of its data directories it came with.
+    /// The incarnation, which identifies the rejected node's data directory.
     pub incarnation: String,
 }
 
-/// One core.
+/// The status of one core.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CoreStatus {
-    /// Its replicas, that of the shard master included.
+    /// The core's replicas, including that of the shard master.
     pub groups: Vec<GroupStatus>,
     /// Bytes of state held.
     pub state_bytes: u64,
-    /// Its share of `--memory`.
+    /// The core's share of `--memory`, in bytes.
     pub memory_max: u64,
-    /// Whether its log has no room.
+    /// Whether the disk has no space for the core's log.
     pub disk_full: bool,
     /// Replicas that were found to differ from the majority.
     pub divergences: u64,
@@ -57,27 +57,27 @@ pub struct CoreStatus {
     pub entries_in_memory_bytes: u64,
     /// Bytes that connections hold.
     pub client_buffers_bytes: u64,
-    /// The most that they may hold.
+    /// The limit on connection buffers, in bytes.
     pub client_buffers_max: u64,
 }
 
-/// One replica.
+/// The status of one replica.
 #[derive(Clone, Debug, Deserialize)]
 pub struct GroupStatus {
     /// The group's id: 0 for the shard master.
     pub group: u32,
     /// `leader`, `follower` and so on.
     pub role: String,
-    /// The term that it is in.
+    /// The replica's current term.
     pub term: u64,
     /// The node that leads, as far as this one knows.
     pub leader: Option<u64>,
-    /// What it may have lost.
+    /// The kind of data that the replica may have lost, if any.
     pub doubt: Option<String>,
-    /// Nodes that it must meet before its first election.
+    /// The nodes that the replica must contact before its first election.
     #[serde(default)]
     pub awaits: Vec<u64>,
-    /// Whether it was found to differ, and waits for a snapshot.
+    /// Whether the replica has diverged and waits for a snapshot.
     #[serde(default)]
     pub quarantined: bool,
     /// The last entry known to be committed.
@@ -89,15 +89,15 @@ pub struct GroupStatus {
     /// The cluster version of its entries. The first release does not say it.
     #[serde(default = "first_version")]
     pub version: u8,
-    /// How many slots it serves.
+    /// The number of slots that the group serves.
     pub slots: usize,
-    /// The epoch of the map that it has begun.
+    /// The shard map epoch that the group has adopted.
     pub epoch: u64,
-    /// Slots on their way in.
+    /// The number of slots that are moving to the group.
     pub arriving: usize,
-    /// Slots not given up yet.
+    /// The number of slots that the group has yet to hand over.
     pub leaving: usize,
-    /// Only if hashes were asked for, and never of a lane: its group has the state.
+    /// The state hash, if requested. An additional lane has none, because its group holds the state.
     pub state_hash: Option<String>,
     /// The lanes of a group with several leaders.
     #[serde(default)]
@@ -105,7 +105,7 @@ pub struct GroupStatus {
 }
 
 impl NodeStatus {
-    /// Asks an administration port; nothing if no node serves there yet.
+    /// Fetches the status from an admin port. Returns `None` if the node is down or recovering.
     ///
     /// # Panics
     /// If the answer is no status.
@@ -113,7 +113,7 @@ impl NodeStatus {
         Self::get(admin, "/status")
     }
 
-    /// The same with the hash of each state.
+    /// Fetches the status, including each replica's state hash.
     pub fn with_hashes_at(admin: SocketAddr) -> Option<Self> {
         Self::get(admin, "/status?hash=1")
     }
@@ -123,14 +123,14 @@ impl NodeStatus {
         self.cores.iter().flat_map(|core| &core.groups)
     }
 
-    /// Its replicas of groups that own slots, by group.
+    /// Returns the node's replicas except the shard master's, sorted by group.
     pub fn groups(&self) -> Vec<&GroupStatus> {
         let mut groups: Vec<_> = self.replicas().filter(|it| it.group != SHARD_MASTER).collect();
         groups.sort_by_key(|group| group.group);
         groups
     }
 
-    /// Those of them that it leads.
+    /// Returns the groups that the node leads, except the shard master.
     pub fn led(&self) -> Vec<u32> {
         let groups = self.groups().into_iter();
         groups.filter(|group| group.is_leader()).map(|group| group.group).collect()
@@ -165,7 +165,7 @@ impl GroupStatus {
         self.group >= FIRST_LANE
     }
 
-    /// Whether it knows who leads, and nothing of it is in doubt.
+    /// Returns whether the replica knows its leader, has lost no data and is not quarantined.
     pub fn is_settled(&self) -> bool {
         self.leader.is_some() && self.doubt.is_none() && !self.quarantined
     }
@@ -178,5 +178,5 @@ const fn first_version() -> u8 {
 /// The group that keeps the shard map.
 pub const SHARD_MASTER: u32 = 0;
 
-/// The bits of an id from this one up number the lane.
+/// The lowest bit of the lane number within a group ID.
 const FIRST_LANE: u32 = 1 << 20;

@@ -58,7 +58,7 @@ impl Testbed {
         &self.program
     }
 
-    /// A command that runs it, without arguments yet.
+    /// Returns a command that runs the server binary, without arguments.
     pub fn command(&self) -> Command {
         process::command(&self.program)
     }
@@ -92,7 +92,7 @@ impl Testbed {
         self.start_with(shape, &[])
     }
 
-    /// The same, with further arguments of the form `--flag=value` for every node.
+    /// Starts a cluster like `start`, with extra `--flag=value` arguments for every node.
     pub fn start_with(&self, shape: Shape, arguments: &[&str]) -> Cluster {
         let mut cluster = self.prepare(shape);
         cluster.pass(arguments);

@@ -1,4 +1,4 @@
-//! Which cluster version a program supports.
+//! Finds the newest cluster version that a server binary supports.
 
 use std::io;
 use std::path::Path;

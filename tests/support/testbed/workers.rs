@@ -1,13 +1,13 @@
-//! Clients in threads of their own, which work while a test does things to the cluster.
+//! Runs client threads while a test disturbs the cluster.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::wait::wait_until;
 
-/// Runs `work` for each of `clients` clients until `disturb` returns, and returns what each has to say.
+/// Runs `work` on `clients` threads until `disturb` returns, and returns each thread's result.
 ///
 /// # Panics
-/// If one of them does.
+/// If a client thread panics.
 pub fn work_during<T: Send>(
     clients: usize,
     work: impl Fn(usize, &Progress) -> T + Sync,
@@ -20,7 +20,7 @@ pub fn work_during<T: Send>(
         let spawn = |client| scope.spawn(move || work(client, progress));
         let threads: Vec<_> = (0..clients).map(spawn).collect();
         {
-            // Also when `disturb` panics: else the clients would go on for ever.
+            // The guard also stops the clients if `disturb` panics. Otherwise they would run forever.
             let _stop = StopOnDrop(&progress.stop);
             disturb(progress);
         }
@@ -28,10 +28,10 @@ pub fn work_during<T: Send>(
     })
 }
 
-/// How far each client has come.
+/// The clients' progress counters and their stop flag.
 #[derive(Debug)]
 pub struct Progress {
-    /// Rounds of work that got their outcomes, by client; only that client adds to its own.
+    /// The completed rounds of each client. Only that client increments its counter.
     rounds: Vec<AtomicU64>,
     stop: AtomicBool,
 }
@@ -42,7 +42,7 @@ impl Progress {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// `client` has had the outcomes of a round.
+    /// Records that `client` has completed a round.
     pub fn round_done(&self, client: usize) {
         self.rounds[client].fetch_add(1, Ordering::Relaxed);
     }

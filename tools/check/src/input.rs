@@ -1,4 +1,4 @@
-//! Files of either format. The first line tells which.
+//! Opens history files, and detects their format from the first line.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Cursor, Read as _};
@@ -10,7 +10,7 @@ use sunstar_serial::Header;
 pub(crate) struct Input {
     pub(crate) name: String,
     pub(crate) has_transactions: bool,
-    /// From the first byte.
+    /// The file's contents, including the first line.
     pub(crate) reader: Box<dyn BufRead>,
 }
 

@@ -1,13 +1,13 @@
-//! `sunstar-check`: whether what clients saw can be.
+//! `sunstar-check` checks client histories for linearizability or strict serializability.
 //!
-//! Exits with 0 if nothing contradicts, 1 if something does or a check did not come to its end, 2 if a
-//! history cannot be read.
+//! It exits with 0 if the histories pass, 1 on a violation or an unfinished check, and 2 if a history cannot
+//! be read.
 
 mod input;
 mod transactions;
 mod watch;
 
-use std::io::{BufWriter, Write as _};
+use std::io::{self, BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -88,12 +88,14 @@ enum Workload {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let result = match (arguments.generate, arguments.workload) {
-        (Some(count), Some(workload)) => {
-            write_transactions(&arguments, workload, count).map(|()| true)
-        }
-        (Some(operations), None) => write_random(&arguments, operations).map(|()| true),
-        (None, _) => judge(&arguments),
+    let written = arguments.generate.map(|count| match arguments.workload {
+        Some(workload) => write_transactions(&arguments, workload, count),
+        None => write_random(&arguments, count),
+    });
+    let result = match written {
+        Some(Ok(())) => Ok(true),
+        Some(Err(error)) => Err(format!("cannot write the history: {error}")),
+        None => judge(&arguments),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -124,11 +126,7 @@ fn judge(arguments: &Arguments) -> Result<bool, String> {
     Ok(verdict.ok)
 }
 
-fn write_transactions(
-    arguments: &Arguments,
-    workload: Workload,
-    count: usize,
-) -> Result<(), String> {
+fn write_transactions(arguments: &Arguments, workload: Workload, count: usize) -> io::Result<()> {
     let workload = match workload {
         Workload::Lists => sunstar_serial::Workload::Lists,
         Workload::Registers => sunstar_serial::Workload::Registers,
@@ -140,18 +138,15 @@ fn write_transactions(
     shape.key_count = arguments.keys.max(1).try_into().unwrap_or(u32::MAX);
     shape.client_count = arguments.clients.try_into().unwrap_or(count).min(count).max(1);
     (shape.unknown_per_mille, shape.failed_per_mille) = (arguments.unknown, 1);
-    let write = || -> std::io::Result<()> {
-        let mut out = BufWriter::new(std::io::stdout().lock());
-        writeln!(out, "{}", sunstar_serial::Header::default().to_json())?;
-        for transaction in sunstar_serial::generate(&shape) {
-            writeln!(out, "{}", transaction.to_json())?;
-        }
-        out.flush()
-    };
-    write().map_err(|error| format!("cannot write the history: {error}"))
+    let mut out = BufWriter::new(io::stdout().lock());
+    writeln!(out, "{}", sunstar_serial::Header::default().to_json())?;
+    for transaction in sunstar_serial::generate(&shape) {
+        writeln!(out, "{}", transaction.to_json())?;
+    }
+    out.flush()
 }
 
-fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> {
+fn write_random(arguments: &Arguments, operations: usize) -> io::Result<()> {
     let shape = HistoryParams {
         operations,
         key_count: arguments.keys.max(1),
@@ -162,14 +157,11 @@ fn write_random(arguments: &Arguments, operations: usize) -> Result<(), String> 
         rejected_per_mille: 1,
         seed: arguments.seed,
     };
-    let write = || -> std::io::Result<()> {
-        let mut writer = Writer::new(BufWriter::new(std::io::stdout().lock()), "virtual")?;
-        for record in generate(&shape) {
-            writer.write(&record)?;
-        }
-        writer.finish()?.flush()
-    };
-    write().map_err(|error| format!("cannot write the history: {error}"))
+    let mut writer = Writer::new(BufWriter::new(io::stdout().lock()), "virtual")?;
+    for record in generate(&shape) {
+        writer.write(&record)?;
+    }
+    writer.finish()?.flush()
 }
 
 /// Reads and checks histories of single commands.
@@ -214,7 +206,7 @@ fn read(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Vec<Recor
     Ok(joined.unwrap_or_default().records)
 }
 
-/// What was read and what was found.
+/// The statistics of the histories, and the results of the checks.
 #[derive(Serialize)]
 struct Verdict {
     ok: bool,

@@ -1,4 +1,4 @@
-//! Histories of transactions: reading their files, and printing the verdict with the lines that it cites.
+//! Reads transaction histories, and prints the verdict with the file and line of each cited transaction.
 
 use std::fmt;
 use std::io::BufRead as _;
@@ -9,7 +9,7 @@ use sunstar_serial::{Header, History, Summary, Transaction, TxnRef, Verdict, che
 use crate::input::Input;
 use crate::watch::Watch;
 
-/// What was read and what was found.
+/// The statistics of the histories, and the result of the check.
 pub(crate) struct Judgement {
     summary: Summary,
     verdict: Verdict,
@@ -23,11 +23,11 @@ pub(crate) struct Judgement {
 struct Places {
     /// Each file's name, and the index of its first transaction.
     files: Vec<(String, usize)>,
-    /// By transaction.
+    /// The line number of each transaction.
     lines: Vec<u64>,
 }
 
-/// Reads and checks.
+/// Reads and checks transaction histories.
 pub(crate) fn check(
     inputs: impl Iterator<Item = Result<Input, String>>,
     effort: u32,
@@ -91,9 +91,7 @@ impl Judgement {
             Verdict::Violated { anomalies, count, .. } => {
                 ("violated", &anomalies[..], *count, None)
             }
-            Verdict::Undecided { stuck_at: furthest, .. } => {
-                ("undecided", &[][..], 0, Some(cite(furthest)))
-            }
+            Verdict::Undecided { stuck_at, .. } => ("undecided", &[][..], 0, Some(cite(stuck_at))),
             other => unreachable!("a verdict that this program was not taught: {other:?}"),
         };
         let anomalies = anomalies.iter().map(|anomaly| {
@@ -191,10 +189,8 @@ mod tests {
         assert!(checked(&[&first], 1).expect("readable").is_clean());
         let judgement = checked(&[&first, HEADER, &second], 1).expect("readable");
         let (text, json) = (judgement.to_string(), judgement.to_json());
-        assert!(
-            text.contains("T1 is file0:2: client 0") && text.contains("T2 is file2:3: "),
-            "{text}"
-        );
+        assert!(text.contains("T1 is file0:2: client 0"), "{text}");
+        assert!(text.contains("T2 is file2:3: "), "{text}");
         assert_eq!((&json["ok"], &json["verdict"]), (&json!(false), &json!("violated")));
         assert_eq!(json["anomalies"][0]["kind"], "stale-read");
     }

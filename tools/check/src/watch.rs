@@ -1,8 +1,8 @@
-//! The times that a verdict reports.
+//! Measures the durations that a verdict reports.
 
 use std::time::Instant;
 
-/// How long things take.
+/// A stopwatch.
 pub(crate) struct Watch {
     start: Instant,
     last: Instant,

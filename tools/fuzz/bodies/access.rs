@@ -1,4 +1,4 @@
-//! What a Redis client sends before and after it is known, and the rules that users are made of.
+//! Fuzzes the input of Redis clients before and after authentication, and ACL rules.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use sunstar::placement::ShardMap;
 use sunstar::resp::{Gateway, Output, Settings, TopologyView, acl_lookup};
 use sunstar::wire::resp::{Reader, Token};
 
-/// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
+/// Checks that an unauthenticated client has no effect, and gets only errors except for `QUIT` and `RESET`.
 pub(super) fn stranger(input: &[u8]) {
     let Some((&piece, input)) = input.split_first() else { return };
     let (mut gateway, connection) = (gateway(Some(Digest::new(&[7; 40]))), ConnectionId(1));
@@ -55,27 +55,24 @@ fn gateway(initial_password: Option<Digest>) -> Gateway {
     };
     let (leaders, nodes, stats) = Default::default();
     let map = Rc::new(ShardMap::initial(vec![super::maps::node(1)], 1).expect("valid"));
-    let mut gateway = Gateway::new(
-        settings,
-        TopologyView { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
-    );
+    let view =
+        TopologyView { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats };
+    let mut gateway = Gateway::new(settings, view);
     let policy = LoginPolicy { initial_password, ..LoginPolicy::default() };
     gateway.set_acl(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
     gateway
 }
 
 pub(super) fn stranger_seeds() -> Vec<Vec<u8>> {
-    [
+    super::texts(&[
         "\x03*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n$2\r\npw\r\nGET k\r\nQUIT\r\n",
         "\x7fHELLO 3 AUTH default pw SETNAME a\r\nHELLO 2\r\nRESET\r\nPING\r\n",
         "\x10MULTI\r\nSET k v\r\nEXEC\r\nACL SETUSER default nopass\r\nAUTH \"\" \"\"\r\nINFO\r\n",
         "\x40*4\r\n$7\r\nRESTORE\r\n$1\r\nk\r\n$1\r\n0\r\n$100000\r\n",
-    ]
-    .map(Vec::from)
-    .to_vec()
+    ])
 }
 
-/// The options of the commands that a gateway answers itself. Its replies are whole, whatever they quote.
+/// Checks that a gateway's own replies are well-formed, whatever input they quote.
 pub(super) fn client(input: &[u8]) {
     let (mut gateway, address) = (gateway(None), SocketAddr::from(([127, 0, 0, 1], 1)));
     // No group answers here, so each line gets a connection that no earlier command holds up.
@@ -116,7 +113,7 @@ pub(super) fn client_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// Whatever rules are accepted give a table that reads back the same. One that does not would lock everybody out.
+/// Checks that accepted rules give a user table that round-trips. Otherwise all users would be locked out.
 pub(super) fn users(input: &[u8]) {
     _ = Users::decode(1, input);
     let mut words = input.split(|&byte| byte == b';').map(Vec::from);

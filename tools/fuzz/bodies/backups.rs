@@ -1,4 +1,4 @@
-//! Parts of backups, and the pieces of slots in them, with checksums and hashes made right.
+//! Fuzzes backup parts and their slot chunks, with corrected checksums and hashes.
 
 use sunstar::base::call::{call_of, push_argument};
 use sunstar::base::checksum::crc32c;
@@ -9,7 +9,7 @@ use sunstar_backup::{Verifier, file_name, parse_file_number};
 
 use super::calls::{Replica, slot};
 
-/// The first part of a backup, without its checksum.
+/// Parses the input, with a checksum appended, as the first part of a backup.
 pub(super) fn part(input: &[u8]) {
     let name = String::from_utf8_lossy(input);
     assert!(parse_file_number(&name).is_none_or(|number| file_name(number) == name));
@@ -20,16 +20,12 @@ pub(super) fn part(input: &[u8]) {
     }
     if let Some(cut) = part.restore_point {
         assert!(cut.time > WallTime(0));
-        assert!(
-            cut.expiry_offsets
-                .iter()
-                .take(64)
-                .all(|(slot, ahead)| cut.expiry_offsets.get(slot) == ahead)
-        );
+        let offsets = &cut.expiry_offsets;
+        assert!(offsets.iter().take(64).all(|(slot, ahead)| offsets.get(slot) == ahead));
     }
 }
 
-/// As `schema/backup.md` lays it out.
+/// Returns a valid part in the layout of `schema/backup.md`, and a file name.
 pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     let piece = piece_seeds().remove(0);
     let mut part = [&b"SUNSTARB\x01\0\0\0"[..], &[7; 16], &[0; 12], &[1]].concat();
@@ -44,7 +40,7 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     vec![part, file_name(7).into()]
 }
 
-/// A piece with values of every type. One that is accepted can be exported, restored and read.
+/// Checks that an accepted slot chunk can be exported, restored and read.
 pub(super) fn piece(input: &[u8]) {
     let mut piece = input.to_vec();
     if let Err(SlotError::WrongContent { expected, found, .. }) =

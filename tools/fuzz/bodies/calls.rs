@@ -1,4 +1,4 @@
-//! Redis' commands where a replica executes them: their options, numbers, IDs and scripts.
+//! Fuzzes the execution of Redis commands on a replica: their options, numbers, IDs and scripts.
 
 use sunstar::base::call::call_of;
 use sunstar::base::{
@@ -9,13 +9,13 @@ use sunstar::wire::resp::{Protocol, convert};
 
 use super::commands::through_snapshot;
 
-/// A machine of the newest version that gives up on long calls soon.
+/// A state machine of the newest cluster version, with a low work limit per call.
 pub(super) struct Replica {
     pub(super) machine: Machine,
     session: SessionId,
 }
 
-/// Of all keys with the tag `{t}`.
+/// Returns the slot of the keys with the tag `{t}`.
 pub(super) fn slot() -> Slot {
     Slot::of_key(b"{t}")
 }
@@ -31,7 +31,7 @@ impl Replica {
         Self { machine, session }
     }
 
-    /// One with a small key of each type.
+    /// Returns a replica with a small key of each type.
     pub(super) fn filled() -> Self {
         let mut replica = Self::new();
         for line in FILL.lines() {
@@ -40,7 +40,7 @@ impl Replica {
         replica
     }
 
-    /// Executes words. One that begins with `((` is itself a call, with commas between its words.
+    /// Executes a command line. A word that begins with `((` is a nested call with comma-separated words.
     pub(super) fn say(&mut self, line: &[u8]) -> Vec<u8> {
         let word = |word: &[u8]| match word {
             [b'(', b'(', inner @ ..] => call_of(inner.split(|&byte| byte == b',')),
@@ -63,14 +63,14 @@ impl Replica {
         reply.to_vec()
     }
 
-    /// The state is what its hash says, and survives a snapshot.
+    /// Asserts that the state matches its hash and survives a snapshot.
     pub(super) fn check(&self) {
         assert_eq!(self.machine.state_hash(), self.machine.recomputed_state_hash());
-        through_snapshot(&self.machine);
+        through_snapshot(&self.machine, GroupId(1));
     }
 }
 
-/// A command on each line; and the bytes themselves as one call.
+/// Executes each input line as a command, and then the whole input as one encoded call.
 pub(super) fn execute(input: &[u8]) {
     let mut replica = Replica::filled();
     for line in input.split(|&byte| byte == b'\n').take(32) {
@@ -108,13 +108,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let mut grants = call_of(["user"]);
     let patterns = [b"%R~{t}[ah]".to_vec(), b"&news".to_vec()];
     sunstar::base::grants::Grants::push_selector(&mut grants, &[], &[], &patterns);
-    seeds.push(call_of([
-        &b"RUN"[..],
-        b"",
-        &grants,
-        b"",
-        b"return redis.call('get', '{t}a')",
-        b"0",
-    ]));
+    let script = b"return redis.call('get', '{t}a')";
+    seeds.push(call_of([&b"RUN"[..], b"", &grants, b"", script, b"0"]));
     seeds
 }

@@ -1,4 +1,4 @@
-//! Commands, retries and snapshots: the state machine beside the plain specification.
+//! Fuzzes commands, retries and snapshots, comparing the state machine with a simple specification.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(super) fn execute(input: &[u8]) {
         machine.begin_entry(Index(index), Term(1), WallTime(index));
         let place = Position { index: Index(index), position: 0 };
         match cursor.below(8) {
-            0 => machine = through_snapshot(&machine),
+            0 => machine = through_snapshot(&machine, GROUP),
             1 if !first_answers.is_empty() => {
                 let sequence = 1 + u64::from(cursor.byte()) % first_answers.len() as u64;
                 let (key, operation, first) = &first_answers[&sequence];
@@ -56,9 +56,9 @@ pub(super) fn execute(input: &[u8]) {
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
 }
 
-pub(super) fn through_snapshot(machine: &Machine) -> Machine {
+pub(super) fn through_snapshot(machine: &Machine, group: GroupId) -> Machine {
     let mut snapshot = machine.snapshot();
-    let mut restore = Restorer::new(GROUP);
+    let mut restore = Restorer::new(group);
     while let Some(chunk) = snapshot.next_chunk(64) {
         restore.read_chunk(&chunk).expect("of our own writing");
     }
@@ -81,7 +81,7 @@ fn operation(cursor: &mut Cursor<'_>) -> history::Operation {
     }
 }
 
-/// Often a number, so that increments find one.
+/// Returns a value, which is often numeric so that increments can succeed.
 fn value(cursor: &mut Cursor<'_>) -> Vec<u8> {
     match cursor.below(3) {
         0 => cursor.number().cast_signed().to_string().into_bytes(),

@@ -1,6 +1,6 @@
-//! Bytes as a source of choices: when they are used up, everything is zero.
+//! Turns fuzz input into choices. An exhausted input yields zeros.
 
-/// What is left of an input.
+/// The unread rest of a fuzz input.
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
 impl<'a> Cursor<'a> {
@@ -9,9 +9,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn byte(&mut self) -> u8 {
-        let Some((&byte, rest)) = self.0.split_first() else { return 0 };
-        self.0 = rest;
-        byte
+        self.0.split_off_first().copied().unwrap_or(0)
     }
 
     pub(super) fn below(&mut self, end: u8) -> u8 {
@@ -22,7 +20,7 @@ impl<'a> Cursor<'a> {
         self.byte() & 1 == 1
     }
 
-    /// Small mostly, for what is small meets what there is; now and then as large as can be.
+    /// Returns a number that is usually small, to match existing state, and sometimes near the maximum.
     pub(super) fn number(&mut self) -> u64 {
         match self.byte() {
             byte @ 0..=239 => u64::from(byte % 24),

@@ -1,4 +1,4 @@
-//! Frames of clients, servers and peers: a kind and a body, put into a frame that is right outside.
+//! Fuzzes client, server and peer frames. The input gives the kind and the body, and gets a valid header.
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
@@ -15,19 +15,17 @@ use sunstar::wire::map::{SlotRun, parse_map_reply};
 use sunstar::wire::movement::{Message, Order, parse_message, parse_order};
 use sunstar::wire::peer::{PeerBatchBuilder, PeerBody, parse_peer_batch};
 
-/// What a server reads from a client, and a client from a server.
+/// Parses the input as each frame of the client protocol.
 pub(super) fn client(input: &[u8]) {
     as_received(input, CLIENT_FRAME_BODY_MAX, |frame| {
-        if let Ok(request) = parse_request(frame) {
-            match request {
-                Request::Write(batch) => {
-                    assert_eq!(batch.operations().count(), batch.len());
-                    assert!(batch.operations().all(|operation| !operation.key.is_empty()));
-                    assert!(peek_id_and_group(frame).is_ok(), "what can be executed can be routed");
-                }
-                Request::Read(batch) => assert_eq!(batch.operations().count(), batch.len()),
-                _ => {}
+        match parse_request(frame) {
+            Ok(Request::Write(batch)) => {
+                assert_eq!(batch.operations().count(), batch.len());
+                assert!(batch.operations().all(|operation| !operation.key.is_empty()));
+                assert!(peek_id_and_group(frame).is_ok(), "what can be executed can be routed");
             }
+            Ok(Request::Read(batch)) => assert_eq!(batch.operations().count(), batch.len()),
+            _ => {}
         }
         if let Ok(reply) = parse_reply(frame) {
             assert_eq!(reply.answers().count(), reply.len());
@@ -40,7 +38,7 @@ pub(super) fn client(input: &[u8]) {
     });
 }
 
-/// What a node reads from another.
+/// Parses the input as each frame of the peer protocol.
 pub(super) fn peer(input: &[u8]) {
     as_received(input, PEER_FRAME_BODY_MAX, |frame| {
         if let Ok(batch) = parse_peer_batch(frame) {
@@ -60,7 +58,7 @@ pub(super) fn peer(input: &[u8]) {
     });
 }
 
-/// Orders in a log, the messages that move slots, allowances, and a backup's requests.
+/// Parses the input as a control entry, a slot move message, a memory limit or a backup request.
 pub(super) fn control(input: &[u8]) {
     as_received(input, PEER_FRAME_BODY_MAX, |frame| {
         let mut again = Vec::new();
@@ -112,7 +110,7 @@ fn input_of(frame: &[u8]) -> Vec<u8> {
     as_written(frame, |frame| [&[frame.bytes[HEADER_KIND]], frame.body].concat())
 }
 
-/// Where a header has its kind.
+/// The offset of the frame kind in a header.
 const HEADER_KIND: usize = 4;
 
 const _: () = assert!(HEADER_KIND < HEADER_LEN);
@@ -157,15 +155,11 @@ pub(super) fn peer_seeds() -> Vec<Vec<u8>> {
     let (last_index, last_term) = (Index(4), Term(2));
     builder.push(GroupId(1), Term(3), &PeerBody::Vote { last_index, last_term, transfer: false });
     builder.push(GroupId(1), Term(3), &PeerBody::Heartbeat { commit_index: Index(4), round: 9 });
-    let mut batch = Vec::new();
-    builder.finish(&mut batch);
-    let mut frames = vec![batch];
-    frames.push(Vec::new());
-    PeerHello::default().encode(frames.last_mut().expect("just pushed"));
-    frames.push(Vec::new());
-    PeerHelloReply::default().encode(frames.last_mut().expect("just pushed"));
-    frames.push(Vec::new());
-    Ping::default().encode(frames.last_mut().expect("just pushed"));
+    let mut frames: [Vec<u8>; 4] = Default::default();
+    builder.finish(&mut frames[0]);
+    PeerHello::default().encode(&mut frames[1]);
+    PeerHelloReply::default().encode(&mut frames[2]);
+    Ping::default().encode(&mut frames[3]);
     frames.iter().map(|frame| input_of(frame)).collect()
 }
 
@@ -190,21 +184,10 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     });
     add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
-    add(&|out| {
-        encode_allowance(
-            1 << 20,
-            OnMemoryFull::Reject,
-            None,
-            [(NodeId(1), 1 << 30)].into_iter(),
-            out,
-        );
-    });
-    let step = BackupStep::Fetch(FetchRequest {
-        index: transfer,
-        bytes: 99,
-        next_chunk: 0,
-        slots: vec![(slot, 7)],
-    });
+    let memory = [(NodeId(1), 1 << 30)];
+    add(&|out| encode_allowance(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
+    let fetch = FetchRequest { index: transfer, bytes: 99, next_chunk: 0, slots: vec![(slot, 7)] };
+    let step = BackupStep::Fetch(fetch);
     add(&|out| BackupRequest { request: 1, group, backup_id: 2, step: step.clone() }.encode(out));
     inputs
 }

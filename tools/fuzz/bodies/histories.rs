@@ -1,14 +1,14 @@
-//! Histories of clients: the file, and the checks of whatever was in it.
+//! Fuzzes the parser of client histories, and the checks on them.
 
 use sunstar::history::{
     History, HistoryParams, Outcome, Place, RecordsByKey, Writer, check_appends, check_counters,
     check_order, check_replay, check_search, generate,
 };
 
-/// A file: if it can be read it can be written again, and the checks come to an end.
+/// Checks that a readable history round-trips, and that the checks terminate.
 pub(super) fn read(input: &[u8]) {
     let Ok(mut history) = History::read(input) else { return };
-    // A place that is not known is not written, whatever else it says.
+    // The writer omits an unknown log position, whatever its other fields hold.
     for record in &mut history.records {
         if let Outcome::Applied(answer) = &mut record.outcome
             && !answer.place.is_known()
@@ -25,7 +25,7 @@ pub(super) fn read(input: &[u8]) {
     for finding in [check_appends(&keys), check_counters(&keys)] {
         let _ = finding.to_string();
     }
-    // What has an order of places has an order.
+    // If the recorded log positions give a valid order, the search must find one too.
     let decided = replay.undecided_answers == 0 && search.unfinished_keys.is_empty();
     if decided && order.is_clean() && replay.is_clean() {
         assert!(search.is_clean(), "{search}");

@@ -1,4 +1,4 @@
-//! Recovery of a log on which bytes were changed, blocks exchanged and sectors lost.
+//! Fuzzes the recovery of a log with changed bytes, misplaced blocks and lost sectors.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const SEGMENT_BYTES: usize = SEGMENT_BLOCKS * BLOCK;
 
 type Files = BTreeMap<SegmentId, Vec<u8>>;
 
-/// Whatever happened to the files: recovery ends, and says the same each time.
+/// Checks that recovery terminates and is deterministic after any damage.
 pub(super) fn recover(input: &[u8]) {
     let mut cursor = Cursor(input);
     let reseals = cursor.flag();
@@ -41,8 +41,7 @@ pub(super) fn recover(input: &[u8]) {
         (Ok(recovered), Ok(again)) => {
             assert_eq!(recovered.groups.len(), again.groups.len());
             for (group, found) in &recovered.groups {
-                let consecutive = found.entries.windows(2);
-                for pair in consecutive {
+                for pair in found.entries.windows(2) {
                     assert_eq!(pair[1].index, pair[0].index.next(), "a gap in {group}");
                 }
             }
@@ -91,7 +90,7 @@ fn damage(files: &mut Files, cursor: &mut Cursor<'_>) {
     let file = files.get_mut(&segment).expect("one of them");
     match kind {
         0 | 1 => {
-            // Headers and descriptors are what is read; most lie in the first bytes of a block.
+            // Recovery parses headers and descriptors, most of which lie at the start of a block.
             let offset = block + usize::from(cursor.byte());
             file[offset] ^= cursor.byte();
         }
@@ -106,13 +105,10 @@ fn damage(files: &mut Files, cursor: &mut Cursor<'_>) {
         }
         4 => {
             let other = usize::from(cursor.below(8)) * BLOCK;
-            let copy = file[block..block + BLOCK].to_vec();
-            file[other..other + BLOCK].copy_from_slice(&copy);
+            file.copy_within(block..block + BLOCK, other);
         }
         5 => file.truncate(block.max(BLOCK)),
-        _ => {
-            files.remove(&segment);
-        }
+        _ => _ = files.remove(&segment),
     }
     if files.is_empty() {
         files.insert(SegmentId(0), vec![0; SEGMENT_BYTES]);

@@ -1,4 +1,4 @@
-//! The shard master's words: the first byte says of which kind the others are.
+//! Fuzzes the shard master's encodings. The first input byte selects the format.
 
 use sunstar::base::{GroupId, NodeId, Slot, WallTime};
 use sunstar::placement::{Command, Master, NodeInfo, Refusal, ShardMap};
@@ -7,7 +7,7 @@ use sunstar::reactor::map_bytes::{
     encode_map, encode_master,
 };
 
-/// What is taken for something can be used, and is the same when written and read again.
+/// Checks that any decoded value is usable and round-trips.
 pub(super) fn read(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else { return };
     match kind % 4 {
@@ -32,7 +32,7 @@ pub(super) fn read(input: &[u8]) {
     }
 }
 
-/// Asks for every epoch, and for one more.
+/// Looks up the map of every epoch, and applies one more command.
 fn use_all(master: &mut Master) {
     let epochs: Vec<u64> = master.history().map(|change| change.epoch).collect();
     for epoch in epochs {
@@ -61,7 +61,7 @@ pub(super) fn node(id: u64) -> NodeInfo {
     NodeInfo { id: NodeId(id), client_address, peer_address }
 }
 
-/// One with a past.
+/// Returns a shard master with a history of several epochs.
 fn master() -> Master {
     let map = ShardMap::initial((1..=3).map(node).collect(), 3).expect("valid");
     let mut master = Master::new(map);

@@ -1,14 +1,13 @@
-//! What is done with arbitrary bytes: one body per target, each with valid inputs to begin with.
+//! The fuzz targets. Each has a body that takes arbitrary bytes, and valid seed inputs.
 //!
-//! A body must come back whatever it is given; what it asserts holds for every input. The same bodies are
-//! run by libFuzzer (`tools/fuzz/run`) and, over seeded mutations, by `cargo test` (`tests/fuzz`), so they name
-//! nothing but public interfaces and `std`.
+//! A body must terminate, and its assertions must hold, for every input. Both libFuzzer (`tools/fuzz/run`)
+//! and `cargo test` (`tests/fuzz`, with seeded mutations) run the bodies, so they use only public interfaces
+//! and `std`.
 //!
-//! Most formats carry checksums, which hardly any mutation survives. So frames are made around the input,
-//! and where checksums lie inside of what is mutated the first byte of the input says whether to make them
-//! right again.
+//! Most formats have checksums, which reject almost every mutation. So bodies wrap the input in valid frames.
+//! Where the mutated data contains checksums, the first input byte decides whether to recompute them.
 //!
-//! Not here, because libraries parse them: certificates, JSON, TOML's syntax, dates and HTTP requests.
+//! Certificates, JSON, TOML syntax, dates and HTTP requests are not fuzzed, because libraries parse them.
 
 mod access;
 mod backups;
@@ -32,13 +31,13 @@ mod snapshot;
 mod superblock;
 mod text;
 
-/// Something to be fuzzed.
+/// A fuzz target.
 pub(crate) struct Target {
-    /// Its name.
+    /// The name that selects the target.
     pub(crate) name: &'static str,
-    /// What is done with the bytes.
+    /// The function that processes one input.
     pub(crate) body: fn(&[u8]),
-    /// Inputs that get far.
+    /// Returns seed inputs that reach deep code paths.
     pub(crate) seeds: fn() -> Vec<Vec<u8>>,
 }
 
@@ -57,7 +56,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target { name: "commands", body: commands::execute, seeds: commands::seeds },
     Target { name: "raft_step", body: raft::step, seeds: raft::seeds },
     Target { name: "shard_map", body: maps::read, seeds: maps::seeds },
-    Target { name: "reactor", body: reactor::turns, seeds: reactor::seeds },
+    Target { name: "reactor", body: reactor::turns, seeds: raft::seeds },
     Target { name: "rdb", body: rdb::read, seeds: rdb::seeds },
     Target { name: "resp", body: resp::read, seeds: resp::seeds },
     Target { name: "control_frames", body: frames::control, seeds: frames::control_seeds },

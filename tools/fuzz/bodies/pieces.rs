@@ -1,22 +1,23 @@
-//! Pieces of a slot that come from another node: taken in or refused, never anything in between.
+//! Fuzzes the import of a moving slot's chunks, each of which must be applied or rejected atomically.
 
 use sunstar::base::{GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
-use sunstar::kv::{Command, Machine, Operation, Position, Restorer, SlotState};
+use sunstar::kv::{Command, Machine, Operation, Position, SlotState};
 
+use super::commands::through_snapshot;
 use super::cursor::Cursor;
 
 /// The group that gets the slot.
 const GROUP: GroupId = GroupId(2);
 
-/// About how long a piece is.
+/// The approximate size of a chunk, in bytes.
 const PIECE_BYTES: usize = 120;
 
 fn slot() -> Slot {
     Slot::of_key(b"{a}")
 }
 
-/// The slot's pieces, as its owner gives them to the arrival begun by entry 1: some before it was frozen,
-/// and what differs since.
+/// Returns the chunks for the import that entry 1 began: a copy from before the slot was frozen, and then the
+/// changes since.
 fn pieces() -> Vec<Vec<u8>> {
     let mut source = Machine::new(GroupId(1), &SlotSet::full());
     source.begin_entry(Index(1), Term(1), WallTime(5));
@@ -44,7 +45,7 @@ fn pieces() -> Vec<Vec<u8>> {
     pieces
 }
 
-/// A group that took in so many of the pieces.
+/// Returns a destination group that has imported the first `taken` chunks.
 fn group(taken: usize) -> Machine {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
@@ -68,12 +69,7 @@ pub(super) fn take(input: &[u8]) {
     assert_eq!(after, machine.recomputed_state_hash());
     assert_eq!(machine.import_chunk(cursor.0), Ok(arrival), "again");
     assert_eq!(machine.state_hash(), after, "taken in twice");
-    let mut snapshot = machine.snapshot();
-    let mut restore = Restorer::new(GROUP);
-    while let Some(chunk) = snapshot.next_chunk(64) {
-        restore.read_chunk(&chunk).expect("of our own writing");
-    }
-    assert_eq!(restore.finish().expect("of our own writing").state_hash(), after);
+    through_snapshot(&machine, GROUP);
     if machine.serve_slot(slot(), arrival.id).is_ok() {
         assert_eq!(machine.slot_state(slot()), SlotState::Served);
         assert!(arrival.round_done && arrival.is_final, "{arrival:?}");

@@ -1,4 +1,4 @@
-//! What the `sunstar` program reads: its settings, the kernel's files, HTTP, and what Redis tells an import or a load.
+//! Fuzzes the parsers of the `sunstar` program: settings, cgroup files, HTTP, and replies from Redis.
 
 use sunstar::base::{SLOT_COUNT, SlotSet};
 use sunstar::io::parsers::request_headers;
@@ -7,11 +7,11 @@ use sunstar::server::parsers;
 
 use super::texts;
 
-/// What `config print` makes of a file is a file that means the same.
+/// Checks that `config print` produces an equivalent configuration file.
 pub(super) fn configuration(input: &[u8]) {
     let Some(printed) = parsers::reprint_config(&String::from_utf8_lossy(input)) else { return };
     let again = parsers::reprint_config(&printed).unwrap_or_else(|| panic!("refused:\n{printed}"));
-    // Origins differ: every default has become the file's.
+    // The origin comments are ignored, because every default now comes from the file.
     let values = |file: &str| {
         let value = |line: &str| line.rsplit_once("  # ").map_or(line, |it| it.0).to_owned();
         file.lines().map(value).collect::<Vec<_>>()
@@ -34,7 +34,7 @@ pub(super) fn configuration_seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// The value of a flag. What is printed for it reads back the same.
+/// Checks that a flag's value round-trips through printing and parsing.
 pub(super) fn flag(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     for parse in [parsers::reprint_size, parsers::reprint_cpus, parsers::reprint_nodes] {
@@ -79,7 +79,7 @@ pub(super) fn http_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// A process's groups, its mounts, and the text of every other file, with `|` between them.
+/// Parses cgroup limits. The input holds the cgroups, the mounts and any other file, separated by `|`.
 pub(super) fn control_groups(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let file = |path: &str| {
@@ -98,7 +98,7 @@ pub(super) fn control_group_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// What a Redis says, and its append-only log.
+/// Parses the input as Redis replies and as an append-only log.
 pub(super) fn redis(input: &[u8]) {
     const ARGUMENTS: usize = 5;
     for (_, offset, keys) in parsers::parse_redis_replies(input, ARGUMENTS) {

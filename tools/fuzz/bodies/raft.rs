@@ -1,5 +1,5 @@
-//! One replica and a world that says anything: messages from members, strangers and itself, with terms and
-//! indices small or as large as can be. The host does its duties; messages never cause a panic.
+//! Fuzzes one Raft replica with messages from members, non-members and itself, with small or extreme terms
+//! and indices. The host follows its contract, and no message may cause a panic.
 
 use sunstar::base::{Bytes, GroupId, Incarnation, Index, Micros, NodeId, Term, Time, WallTime};
 use sunstar::raft::{
@@ -30,7 +30,7 @@ struct Host {
     next_context: u64,
 }
 
-/// This replica; the others are 2 and 3, and whoever else turns up.
+/// The replica under test. Its usual peers are 2 and 3.
 const SELF: NodeId = NodeId(1);
 
 impl Host {
@@ -47,12 +47,10 @@ impl Host {
         config.apply_bytes_max = 100;
         config.waiters_max = 4;
         config.incarnation = (flags & 32 != 0).then_some(Incarnation(7));
-        let configuration = configuration(cursor);
-        let configuration = if configuration.check().is_ok() {
-            configuration
-        } else {
-            Configuration::new([SELF, NodeId(2), NodeId(3)])
-        };
+        let mut configuration = configuration(cursor);
+        if configuration.check().is_err() {
+            configuration = Configuration::new([SELF, NodeId(2), NodeId(3)]);
+        }
         let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
         let entries = (1..=u64::from(cursor.below(4))).map(|index| entry(1, index, b"old"));
         let doubt = match cursor.below(6) {
@@ -77,19 +75,10 @@ impl Host {
                 self.raft.step(self.now, Input::Tick, output);
             }
             2 => self.raft.step(now, Input::Campaign, output),
-            3 => {
-                let _ = self.raft.propose(now, wall, Bytes::copy_of(cursor.bytes(60)), output);
-            }
-            4 => {
-                let _ = self.raft.read(now, context, output);
-            }
-            5 => {
-                let _ = self.raft.transfer(now, node(cursor), output);
-            }
-            6 => {
-                let target = configuration(cursor);
-                let _ = self.raft.change_members(now, wall, &target, output);
-            }
+            3 => _ = self.raft.propose(now, wall, Bytes::copy_of(cursor.bytes(60)), output),
+            4 => _ = self.raft.read(now, context, output),
+            5 => _ = self.raft.transfer(now, node(cursor), output),
+            6 => _ = self.raft.change_members(now, wall, &configuration(cursor), output),
             7 => {
                 let payload = Bytes::copy_of(cursor.bytes(20));
                 self.raft.submit(now, wall, payload, WaitFor::Applied, context, output);
@@ -105,31 +94,28 @@ impl Host {
             13 => self.install(cursor),
             _ => {
                 let message = self.message(cursor);
-                self.raft.step(now, Input::Message(message), output_of(&mut self.output));
+                self.raft.step(now, Input::Message(message), &mut self.output);
             }
         }
     }
 
-    /// The host's own snapshot, of what is applied.
+    /// Compacts the log with a local snapshot at the applied index.
     fn compact(&mut self, cursor: &mut Cursor<'_>) {
         self.perform();
         let index = self.raft.applied_index();
-        let (Some(term), Some(timestamp)) =
-            (self.raft.term_at(index), self.raft.entry(index).map(|entry| entry.timestamp))
-        else {
-            return;
-        };
+        let Some(term) = self.raft.term_at(index) else { return };
+        let Some(timestamp) = self.raft.entry(index).map(|entry| entry.timestamp) else { return };
         let configuration = self.raft.configuration_at(index).clone();
         let snapshot = SnapshotMeta { index, term, timestamp, configuration };
         let keep_from = Index(index.0 + 1 - u64::from(cursor.below(2)));
         self.raft.step(self.now, Input::Compacted { snapshot, keep_from }, &mut self.output);
     }
 
-    /// A snapshot from a leader, if it is wanted.
+    /// Installs a snapshot from a leader, if the replica wants it.
     fn install(&mut self, cursor: &mut Cursor<'_>) {
         let (index, term) = (Index(cursor.number()), Term(cursor.number()));
         let configuration = configuration(cursor);
-        // The host has checked the snapshot, and no leader gets that far.
+        // A real host validates snapshots, and no real leader reaches such an index or term.
         let is_absurd = index.0.max(term.0) > 1 << 40;
         if is_absurd || configuration.check().is_err() || !self.raft.wants_snapshot(index) {
             let from = node(cursor);
@@ -139,7 +125,7 @@ impl Host {
         if !self.raft.wants_snapshot(index) {
             return;
         }
-        // Two logs with one term at an index have one entry there.
+        // By log matching, entries with the same index and term have the same timestamp.
         let same = self.raft.entry(index).filter(|entry| entry.term == term);
         let timestamp = same.map_or_else(|| WallTime(cursor.number()), |entry| entry.timestamp);
         let snapshot = SnapshotMeta { index, term, timestamp, configuration };
@@ -147,7 +133,7 @@ impl Host {
         self.raft.step(self.now, Input::SnapshotInstalled { from, snapshot }, &mut self.output);
     }
 
-    /// Everything asked for is done at once.
+    /// Performs all pending Raft output immediately.
     fn perform(&mut self) {
         for _ in 0..100 {
             if self.output.is_empty() {
@@ -181,7 +167,7 @@ impl Host {
     fn message(&self, cursor: &mut Cursor<'_>) -> Message {
         let from = node(cursor);
         let to = if cursor.below(16) == 0 { node(cursor) } else { SELF };
-        // Around the replica's own term most has an effect.
+        // Terms near the replica's own are the most likely to have an effect.
         let term = match cursor.below(4) {
             0 => Term(cursor.number()),
             1 => Term(self.raft.term().0.saturating_add(1)),
@@ -230,13 +216,8 @@ impl Host {
                 let index = cursor.flag().then(|| index(cursor));
                 MessageBody::ReadIndexResponse { request: cursor.number(), index }
             }
-            13 => {
-                if cursor.flag() {
-                    MessageBody::TimeoutNow
-                } else {
-                    MessageBody::WhoLeads
-                }
-            }
+            13 if cursor.flag() => MessageBody::TimeoutNow,
+            13 => MessageBody::WhoLeads,
             14 => {
                 let (request, kind) = (cursor.number(), kind(cursor));
                 let payload = Bytes::copy_of(cursor.bytes(60));
@@ -258,7 +239,7 @@ impl Host {
         }
     }
 
-    /// Mostly one that fits the log here, else one that does not.
+    /// Returns an append message, which usually matches the replica's log.
     fn append(&self, term: Term, cursor: &mut Cursor<'_>) -> MessageBody {
         let fits = cursor.below(4) > 0;
         let last = self.raft.last_index();
@@ -269,36 +250,21 @@ impl Host {
         };
         let mut entries: Vec<Entry> = Vec::new();
         for offset in 1..=u64::from(cursor.below(4)) {
-            let entry_term = if cursor.below(8) > 0 { term } else { Term(cursor.number()) };
+            let term = if cursor.below(8) > 0 { term } else { Term(cursor.number()) };
             let index = if cursor.below(16) > 0 { offset } else { cursor.number() };
             let kind = kind(cursor);
-            let payload = match kind {
-                EntryKind::Configuration => {
-                    let configuration = configuration(cursor);
-                    match configuration.check() {
-                        Ok(()) => configuration.encode(),
-                        Err(_) => Bytes::copy_of(cursor.bytes(40)),
-                    }
-                }
+            let members = matches!(kind, EntryKind::Configuration).then(|| configuration(cursor));
+            let payload = match members {
+                Some(members) if members.check().is_ok() => members.encode(),
                 _ => Bytes::copy_of(cursor.bytes(40)),
             };
-            entries.push(Entry {
-                term: entry_term,
-                index: Index(previous_index.0.wrapping_add(index)),
-                timestamp: WallTime(cursor.number()),
-                kind,
-                payload,
-            });
+            let index = Index(previous_index.0.wrapping_add(index));
+            let timestamp = WallTime(cursor.number());
+            entries.push(Entry { term, index, timestamp, kind, payload });
         }
-        let commit_index =
-            if cursor.flag() { Index(cursor.number()) } else { self.raft.last_index() };
+        let commit_index = if cursor.flag() { Index(cursor.number()) } else { last };
         MessageBody::Append { previous_index, previous_term, commit_index, entries }
     }
-}
-
-/// So that `self` may be read while a message is made.
-fn output_of(output: &mut Output) -> &mut Output {
-    output
 }
 
 fn entry(term: u64, index: u64, payload: &[u8]) -> Entry {
@@ -347,14 +313,12 @@ fn configuration(cursor: &mut Cursor<'_>) -> Configuration {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    (1..=12_u64)
-        .map(|seed| {
-            let mut state = seed;
-            let mut next = || {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                u8::try_from(state >> 56).expect("a byte")
-            };
-            (0..400).map(|_| next()).collect()
-        })
-        .collect()
+    let random_bytes = |mut state: u64| {
+        let mut next = || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            u8::try_from(state >> 56).expect("a byte")
+        };
+        (0..400).map(|_| next()).collect()
+    };
+    (1..=12).map(random_bytes).collect()
 }

@@ -1,4 +1,4 @@
-//! Snapshots of Redis, and payloads of `RESTORE`.
+//! Fuzzes RDB files and `RESTORE` payloads.
 
 use sunstar::base::call::call_of;
 use sunstar::client::Reply;
@@ -6,16 +6,14 @@ use sunstar::rdb::{Item, Reader, Record, Value, payload};
 
 use super::calls::Replica;
 
-/// Reading comes to an end within the input, and every string that was read survives a payload.
+/// Checks that parsing stays within the input, and that each string round-trips through a `DUMP` payload.
 pub(super) fn read(input: &[u8]) {
     let _ = payload::read_value(input);
     let Ok(mut reader) = Reader::new(input) else { return };
     while let Ok(Some(item)) = reader.next_item() {
         if let Item::Key(Record { value: Value::String(text), .. }) = item {
-            assert_eq!(
-                payload::read_value(&payload::dump_string(&text)).ok(),
-                Some(Value::String(text))
-            );
+            let dump = payload::dump_string(&text);
+            assert_eq!(payload::read_value(&dump).ok(), Some(Value::String(text)));
         }
     }
     assert!(reader.position() <= input.len() as u64);
@@ -38,7 +36,7 @@ SPOP KEY
 ZINCRBY KEY 1 a
 XADD KEY MAXLEN 2 * f v";
 
-/// A payload without its checksum. What `RESTORE` accepts can be used, and dumped and restored again.
+/// Appends a checksum, and checks that a payload which `RESTORE` accepts can be used, dumped and restored.
 pub(super) fn restore(input: &[u8]) {
     let sealed = [input, &crc64(input).to_le_bytes()].concat();
     let _ = payload::read_functions(&sealed);

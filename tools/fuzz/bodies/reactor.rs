@@ -1,7 +1,7 @@
-//! A whole core whose disk works, and clients and peers that say anything in frames that are right.
+//! Fuzzes a whole reactor on a working disk, with arbitrary client and peer messages in valid frames.
 //!
-//! It is alone, and so leads and executes what clients send; or it is one of three, and the other two are
-//! whatever the input makes of them.
+//! The node is either alone, so that it leads and executes commands, or one of three, with the input playing
+//! the other two.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ impl Host {
         host
     }
 
-    /// A turn, and everything that it asks of the host.
+    /// Runs one event-loop turn, and performs its effects.
     fn turn(&mut self) {
         self.now = self.now + Micros::from_millis(1);
         self.reactor.step(self.now, Input::Tick);
@@ -116,7 +116,7 @@ impl Host {
             self.reactor.step(self.now, Input::LogReadDone { id: read.read_id, bytes });
         }
         for write in effects.snapshot_writes {
-            // A piece is answered when it is the last.
+            // Only the last chunk of a snapshot is acknowledged.
             if write.last {
                 self.reactor.step(self.now, Input::SnapshotWritten { snapshot: write.snapshot });
             }
@@ -209,19 +209,10 @@ impl Host {
 
 fn push_message(builder: &mut PeerBatchBuilder, cursor: &mut Cursor<'_>) {
     let (group, term) = (GroupId(u32::from(cursor.below(4))), Term(cursor.number()));
-    let body = match cursor.below(24) {
-        0 | 1 => return push_append(builder, group, term, cursor),
-        kind => body(kind, cursor),
-    };
-    builder.push(group, term, &body);
-}
-
-fn push_append(
-    builder: &mut PeerBatchBuilder,
-    group: GroupId,
-    term: Term,
-    cursor: &mut Cursor<'_>,
-) {
+    if let kind @ 2.. = cursor.below(24) {
+        builder.push(group, term, &body(kind, cursor));
+        return;
+    }
     let head = AppendHead {
         previous_index: Index(cursor.number()),
         previous_term: Term(cursor.number()),
@@ -312,8 +303,4 @@ fn body<'a>(kind: u8, cursor: &mut Cursor<'a>) -> PeerBody<'a> {
             _ => HashMessage::Wants,
         }),
     }
-}
-
-pub(super) fn seeds() -> Vec<Vec<u8>> {
-    super::raft::seeds()
 }

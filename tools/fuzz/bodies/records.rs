@@ -1,4 +1,4 @@
-//! Small formats that nodes store or send to each other: the first byte says of which kind the others are.
+//! Fuzzes small formats that nodes store or exchange. The first input byte selects the format.
 
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
@@ -10,7 +10,7 @@ use sunstar::wire::pubsub::{
     Batch, BatchId, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
 };
 
-/// What is accepted is the same when written and read again.
+/// Checks that any decoded value round-trips.
 pub(super) fn read(input: &[u8]) {
     let Some((&kind, bytes)) = input.split_first() else { return };
     match kind % 6 {
@@ -60,6 +60,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let answer =
         PubSubReply { match_count: 2, names: [b"news".to_vec()].into(), is_partial: false };
     let served_slots = Slot::all().step_by(5_000).zip(-1..).collect();
+    let pinned = PinnedSnapshotInfo { index: Index(9), served_slots, ..Default::default() };
     let mut configuration = Configuration::new((1..=3).map(NodeId));
     configuration.learners.push(NodeId(4));
     let mut cut = Cut::first([GroupId(1), GroupId(4)]);
@@ -67,11 +68,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     [
         (0, Packet::Batch(id, batch).encode()),
         (0, Packet::Ack(id, vec![answer]).encode()),
-        (
-            1,
-            PinnedSnapshotInfo { index: Index(9), served_slots, ..PinnedSnapshotInfo::default() }
-                .encode(),
-        ),
+        (1, pinned.encode()),
         (2, FetchReply { slots_done: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),

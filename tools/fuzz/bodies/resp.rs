@@ -1,4 +1,4 @@
-//! What clients of Redis send, and replies on their way to them.
+//! Fuzzes the parsing of RESP requests and the conversion of replies.
 
 use sunstar::client::Reply;
 use sunstar::wire::resp::{
@@ -36,7 +36,7 @@ pub(super) fn read(input: &[u8]) {
     }
 }
 
-/// A reply as clients read it, and a command that is passed over because it is too large.
+/// Parses the input as a reply, and skips it as an oversized command.
 pub(super) fn reply(input: &[u8]) {
     let (mut reader, mut before) = (Reader::new(input), 0);
     while reader.token().is_ok() {

@@ -1,4 +1,4 @@
-//! What the libraries of Lua read, and the first lines of scripts and libraries.
+//! Fuzzes the parsers in Lua's libraries, and the shebang lines of scripts and function libraries.
 
 use sunstar::base::call::call_of;
 

@@ -1,28 +1,24 @@
-//! Snapshots: the container, and the state inside of it.
+//! Fuzzes the snapshot file format and the state encoded in it.
 
 use sunstar::base::{Bytes, GroupId, Index, NodeId, Sequence, SlotSet, Term, WallTime};
 use sunstar::kv::{Command, Machine, Operation, Position, Restorer};
 use sunstar::reactor::LoadedSnapshot;
-use sunstar::wal::{SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
+use sunstar::wal::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
 
 use super::calls::Replica;
 use super::cursor::Cursor;
 
 const GROUP: GroupId = GroupId(1);
 
-/// A whole file, and the same file piece by piece: both readers say the same.
+/// Checks that the whole-file reader and the streaming reader agree.
 pub(super) fn file(input: &[u8]) {
     let whole = read_snapshot(input);
     let mut reader = SnapshotReader::default();
     let mut chunks = Vec::new();
-    let mut result = Ok(());
-    for piece in input.chunks(97) {
+    let result = input.chunks(97).try_for_each(|piece| {
         reader.feed(piece);
-        result = drain(&mut reader, &mut chunks);
-        if result.is_err() {
-            break;
-        }
-    }
+        drain(&mut reader, &mut chunks)
+    });
     let in_pieces = result.and_then(|()| reader.finish());
     match (whole, in_pieces) {
         (Ok((header, whole)), Ok(other)) => {
@@ -34,10 +30,7 @@ pub(super) fn file(input: &[u8]) {
     }
 }
 
-fn drain(
-    reader: &mut SnapshotReader,
-    chunks: &mut Vec<Vec<u8>>,
-) -> Result<(), sunstar::wal::SnapshotError> {
+fn drain(reader: &mut SnapshotReader, chunks: &mut Vec<Vec<u8>>) -> Result<(), SnapshotError> {
     if reader.header()?.is_none() {
         return Ok(());
     }
@@ -52,7 +45,7 @@ pub(super) fn state(input: &[u8]) {
     let mut cursor = Cursor(input);
     let length = 1 + usize::from(cursor.byte());
     let mut restore = Restorer::new(GROUP);
-    // Records do not span chunks in what is written, but may in what is read here: an error then.
+    // The writer never splits a record across chunks. The input may, which must be an error.
     let chunks: Vec<&[u8]> =
         if length == 256 { vec![cursor.0] } else { cursor.0.chunks(length * 16).collect() };
     if chunks.iter().all(|chunk| restore.read_chunk(chunk).is_ok())
@@ -68,7 +61,7 @@ pub(super) fn state(input: &[u8]) {
     }
 }
 
-/// What a reactor keeps in a group's state: its epoch, its slots on the move, and a halt.
+/// Loads the input as the reactor's metadata in a snapshot: the epoch, moving slots and a halt.
 pub(super) fn annex(input: &[u8]) {
     let _ = load_with_annex(input);
 }
@@ -79,7 +72,7 @@ fn load_with_annex(annex: &[u8]) -> Result<LoadedSnapshot, sunstar::reactor::Rec
     LoadedSnapshot::load(&file_of(&machine))
 }
 
-/// One in each of the three formats.
+/// Returns one seed for each of the three metadata formats.
 pub(super) fn annex_seeds() -> Vec<Vec<u8>> {
     let words =
         |words: &[u32]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();

@@ -1,4 +1,4 @@
-//! The two slots of a superblock, with checksums right or not.
+//! Fuzzes the two copies of a superblock, with valid or invalid checksums.
 
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{ClusterId, Incarnation, NodeId};
@@ -6,7 +6,7 @@ use sunstar::wal::{BLOCK, Superblock};
 
 use super::cursor::Cursor;
 
-/// Changes of the slots of two writes; then they are read.
+/// Mutates two encoded superblocks, and decodes them.
 pub(super) fn decode(input: &[u8]) {
     let mut cursor = Cursor(input);
     let flags = cursor.byte();
@@ -31,7 +31,7 @@ pub(super) fn decode(input: &[u8]) {
         let _ = Superblock::inspect_slot(slot, u8::try_from(number).expect("two slots"));
     }
     if let Ok((found, slot)) = Superblock::decode([&slots[0], &slots[1]]) {
-        // What counts can be written again, and read.
+        // An accepted superblock must round-trip.
         let (again, blank) = (found.encode(slot), vec![0; BLOCK]);
         let pair = if slot == 0 { [&again, &blank] } else { [&blank, &again] };
         assert_eq!(Superblock::decode(pair.map(Vec::as_slice)).ok(), Some((found, slot)));

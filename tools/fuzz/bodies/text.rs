@@ -1,4 +1,4 @@
-//! Numbers, names and glob patterns.
+//! Fuzzes the parsers of numbers, names and glob patterns.
 
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
@@ -6,16 +6,13 @@ use std::str::FromStr;
 use sunstar::base::{GroupId, Incarnation, NodeId, decimal, float, glob, slot_runs};
 use sunstar::peering::Incarnations;
 
-/// Whatever is read is printed so that it reads back the same.
+/// Checks that any parsed value round-trips through printing.
 pub(super) fn numbers(input: &[u8]) {
     let of_bits = input.first_chunk().map(|bits| f64::from_le_bytes(*bits));
     for number in float::parse(input).into_iter().chain(of_bits.filter(|it| !it.is_nan())) {
         let text = float::text(number);
-        assert_eq!(
-            float::parse(text.as_bytes()).map(f64::to_bits),
-            Some(number.to_bits()),
-            "{text}"
-        );
+        let parsed = float::parse(text.as_bytes());
+        assert_eq!(parsed.map(f64::to_bits), Some(number.to_bits()), "{text}");
     }
     let text = String::from_utf8_lossy(input);
     let canonical = text.parse::<i64>().ok().filter(|number| number.to_string() == text);
@@ -53,7 +50,7 @@ pub(super) fn number_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// A pattern, a line feed and a text: the matcher agrees with one that tries every place for every star.
+/// Compares the glob matcher with an exhaustive one. A line feed separates the pattern from the text.
 pub(super) fn pattern(input: &[u8]) {
     let mut parts = input[..input.len().min(1_024)].splitn(2, |&byte| byte == b'\n');
     let (pattern, text) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! libFuzzer on the target that `SUNSTAR_FUZZ_TARGET` names.
+//! Runs libFuzzer on the target that `SUNSTAR_FUZZ_TARGET` names.
 
 #![no_main]
 

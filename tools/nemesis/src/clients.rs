@@ -1,8 +1,8 @@
-//! Clients under all of it: what they ask and are told goes into a history.
+//! Native clients that run during the faults, and record their commands and results in a history.
 //!
-//! They are of two tempers. Patient ones wait half a minute: a fault delays them, and their outcomes are
-//! certain. Impatient ones give up after two seconds: their writes are of unknown outcome, and may happen
-//! long after.
+//! Half of the clients are patient: they wait 30 seconds, so faults only delay them and their outcomes are
+//! known. The impatient half gives up after two seconds, so their writes may have unknown outcomes and take
+//! effect much later.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,7 +21,7 @@ use sunstar_history::{Begun, Writer};
 use crate::trouble::{Result, at};
 use crate::workload::{self, Workload};
 
-/// What load to make.
+/// The parameters of the client load.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     /// Addresses of nodes.
@@ -43,17 +43,17 @@ pub(crate) struct Clients {
 /// The state that the clients' thread shares with its owner.
 #[derive(Debug, Default)]
 struct Shared {
-    /// Ask nothing more, but wait for answers and read all keys.
+    /// Tells the thread to stop submitting, await the pending replies and read all keys.
     stop: AtomicBool,
-    /// Not even that.
+    /// Tells the thread to skip the pending replies and the final reads.
     abandon: AtomicBool,
     answered: AtomicU64,
 }
 
-/// What the clients were told, in numbers.
+/// The counts of the clients' outcomes.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(crate) struct Told {
-    /// Keys that were read at last.
+    /// The number of keys in the final read.
     pub(crate) keys_read: u64,
     pub(crate) answered: u64,
     pub(crate) rejected: u64,
@@ -61,7 +61,7 @@ pub(crate) struct Told {
 }
 
 impl Clients {
-    /// Starts them in the calling thread's network.
+    /// Starts the clients in the calling thread's network namespace.
     ///
     /// # Errors
     /// If the history cannot be made.
@@ -83,19 +83,19 @@ impl Clients {
         self.shared.answered.load(Ordering::Relaxed)
     }
 
-    /// Has them ask nothing more, waits for what they asked, and reads every key.
+    /// Stops submitting commands, awaits the pending replies, and reads every key.
     ///
     /// # Errors
     /// If the history could not be written.
     ///
     /// # Panics
-    /// If the thread did.
+    /// If the clients' thread panicked.
     pub(crate) fn finish(self) -> Result<Told> {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the clients' thread ended by itself")
     }
 
-    /// Ends them as they are: what was not answered is of unknown outcome.
+    /// Stops the clients at once. Pending commands are recorded with unknown outcomes.
     ///
     /// # Errors
     /// If the history could not be written.
@@ -112,7 +112,7 @@ struct Client {
     outstanding: usize,
 }
 
-/// The thread's own.
+/// The private state of the clients' thread.
 #[derive(Debug)]
 struct Engine {
     rate: u64,
@@ -121,19 +121,19 @@ struct Engine {
     desk: Desk,
     workload: Workload,
     writer: Writer<BufWriter<File>>,
-    /// Whose turn it is.
+    /// The client that submits the next command.
     next_client: usize,
     /// When the next command may begin.
     due: Time,
     told: Told,
 }
 
-/// Where commands are handed in.
+/// The clients and their pending commands.
 #[derive(Debug)]
 struct Desk {
     clock: Clock,
     clients: Vec<Client>,
-    /// What was begun and not told how it went, by ticket.
+    /// The pending commands, by ticket.
     begun: BTreeMap<u64, Begun>,
     next_ticket: u64,
 }
@@ -151,30 +151,27 @@ impl Desk {
 }
 
 const CLIENTS: usize = 8;
-/// Commands of one client at a time: a fault that concerns one group lets the others go on.
+/// The commands in flight per client. With several, a fault in one group does not stall the others.
 const OUTSTANDING_MAX: usize = 4;
-/// The same while every key is read.
+/// The reads in flight per client during the final read.
 const READS_OUTSTANDING_MAX: usize = 64;
 const NAP_MAX: Micros = Micros::from_millis(20);
 
 impl Engine {
     fn new(plan: &Plan, file: BufWriter<File>, shared: Arc<Shared>) -> std::io::Result<Self> {
+        let patient = Options { request_timeout: Micros::from_secs(2), ..Options::default() };
         let client = |number: usize| {
             let seed = plan.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
-            let options = if number.is_multiple_of(2) { patient() } else { impatient() };
+            let options = if number.is_multiple_of(2) { patient } else { impatient() };
             let core = Core::new(&plan.targets, Options { seed, ..options });
             Client { core, outstanding: 0 }
         };
+        let clients = (0..CLIENTS).map(client).collect();
         Ok(Self {
             rate: plan.rate,
             shared,
             sockets: Sockets::new()?,
-            desk: Desk {
-                clock: Clock::new(),
-                clients: (0..CLIENTS).map(client).collect(),
-                begun: BTreeMap::new(),
-                next_ticket: 0,
-            },
+            desk: Desk { clock: Clock::new(), clients, begun: BTreeMap::new(), next_ticket: 0 },
             next_client: 0,
             workload: Workload::new(plan.seed),
             writer: Writer::new(file, &format!("nemesis-{}", plan.seed))?,
@@ -198,11 +195,11 @@ impl Engine {
         Ok(self.told)
     }
 
-    /// Begins what is due, as far as there is room.
+    /// Submits the commands that are due, up to each client's in-flight limit.
     fn ask(&mut self) {
         let now = self.desk.clock.now();
         let step = Micros(1_000_000 / self.rate);
-        // What could not begin in time is not made up for.
+        // Commands that are too late are skipped instead of caught up.
         self.due = self.due.max(Time(now.0.saturating_sub(NAP_MAX.0)));
         while self.due <= now {
             self.due = self.due + step;
@@ -214,14 +211,14 @@ impl Engine {
         }
     }
 
-    /// Reads every key that was ever used: what was acknowledged is there.
+    /// Reads every key that was ever used, so that the history reveals lost writes.
     fn read_all(&mut self) -> std::io::Result<()> {
         if self.is_abandoned() {
             return Ok(());
         }
         self.told.keys_read = self.workload.keys();
         for key in 0..self.told.keys_read {
-            // Patient clients read.
+            // Only the even-numbered, patient clients read.
             let number = usize::try_from(key).expect("few") % CLIENTS / 2 * 2;
             while self.desk.clients[number].outstanding >= READS_OUTSTANDING_MAX {
                 self.turn()?;
@@ -283,11 +280,7 @@ impl Engine {
     }
 }
 
-fn patient() -> Options {
-    Options { request_timeout: Micros::from_secs(2), ..Options::default() }
-}
-
-fn impatient() -> Options {
+pub(crate) fn impatient() -> Options {
     Options {
         operation_timeout: Micros::from_secs(2),
         request_timeout: Micros::from_millis(700),

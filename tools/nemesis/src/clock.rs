@@ -1,8 +1,8 @@
-//! Clocks that are wrong: libfaketime between a node and the kernel's clocks.
+//! Injects clock faults into a node with libfaketime.
 //!
-//! The wall clock jumps while a node runs, as an administrator or NTP makes it; the monotonic clock
-//! cannot, on any kernel. What both can do is run too fast or too slow. So a node either has a wall clock
-//! that jumps by what its file says, or, for the life of a process, clocks with another rate.
+//! A real wall clock can jump, through an administrator or NTP, but a monotonic clock cannot. Both can run
+//! too fast or too slowly. So a node has either a wall clock whose offset is read from a file, or clocks with
+//! a different rate for the lifetime of one process.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(crate) struct NodeClock {
 }
 
 impl NodeClock {
-    /// A right clock, whose file lies in `room`.
+    /// Creates a correct clock, whose offset file lies in `room`.
     ///
     /// # Errors
     /// If libfaketime is missing.
@@ -41,12 +41,12 @@ impl NodeClock {
         std::fs::write(&self.file, format!("{seconds:+}s\n")).map_err(at("write", &self.file))
     }
 
-    /// Clocks of the next process run so fast.
+    /// Sets the clock rate of the node's next process.
     pub(crate) fn set_rate(&mut self, percent: u32) {
         self.rate_percent = percent;
     }
 
-    /// The variables of the next process.
+    /// Returns the environment variables for the node's next process.
     pub(crate) fn environment(&self) -> BTreeMap<String, String> {
         let mut variables = vec![("LD_PRELOAD", self.library.display().to_string())];
         if self.rate_percent == 100 {
@@ -64,7 +64,7 @@ impl NodeClock {
 /// libfaketime keeps shared memory named for its process, which a killed process leaves behind.
 pub(crate) fn forget(pid: u32) {
     for name in [format!("faketime_shm_{pid}"), format!("sem.faketime_sem_{pid}")] {
-        // There is none if the process ended by itself.
+        // The file does not exist if the process exited normally.
         let _ = std::fs::remove_file(Path::new("/dev/shm").join(name));
     }
 }

@@ -1,4 +1,4 @@
-//! The nodes under test, with all that can be done to them.
+//! The cluster under test, with the networks, disks and clocks that faults act on.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::throttle::Throttles;
 use crate::trouble::Result;
 use crate::wire::Wire;
 
-/// What cluster to build.
+/// The parameters of the cluster to build.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     /// The server's binary.
@@ -32,12 +32,12 @@ pub(crate) struct Shape {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) wires: Vec<Wire>,
-    /// Those that are, or may come to be, nodes of the cluster, by position.
+    /// The current and joining nodes, by position.
     nodes: BTreeMap<usize, Node>,
-    /// None: nobody asked for slow disks.
+    /// The disk throttles; `None` if slow-disk faults are disabled.
     throttles: Option<Throttles>,
     networks: Networks,
-    /// Where images and logs lie.
+    /// The directory for disk images and logs.
     room: PathBuf,
     shape: Shape,
     /// Whether clocks may be wrong.
@@ -46,11 +46,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Lays networks and disks in `room`, which only this run knows as `prefix`; starts nothing. The calling
-    /// thread is in the hub's network from now on.
+    /// Creates networks named with `prefix` and disks in `room`, but starts no node. Moves the calling thread
+    /// into the hub's network namespace.
     ///
     /// # Errors
-    /// If the system refuses, or a fault cannot be done on this machine.
+    /// If a system operation fails, or a fault cannot be done on this machine.
     pub(crate) fn build(shape: &Shape, prefix: &str, room: &Path) -> Result<Self> {
         let wants = |kinds: &[Kind]| shape.kinds.iter().any(|kind| kinds.contains(kind));
         let throttles = wants(&[Kind::SlowDisk]).then(|| Throttles::make(prefix));
@@ -68,7 +68,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A further machine, on which nothing runs. Its node is one of the first, or joins `through` another.
+    /// Sets up a node without starting it. It is a founder, or joins through the node at `through`.
     fn add(&mut self, position: usize, through: Option<usize>) -> Result<()> {
         let called = name(position);
         self.networks.add(position)?;
@@ -86,19 +86,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a further node join, by asking the one at `through`.
+    /// Starts a new node that joins through the node at `through`.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn add_joining(&mut self, position: usize, through: usize) -> Result<()> {
         self.add(position, Some(through))?;
         self.start_node(position)
     }
 
-    /// Stops a node that belongs to the cluster no more, and gives its machine back.
+    /// Stops a decommissioned node, and releases its disk and network.
     ///
     /// # Errors
-    /// If it does not end well.
+    /// If the node does not exit cleanly.
     pub(crate) fn dismiss(&mut self, position: usize, pace: &Pace) -> Result<()> {
         self.node(position).ask_to_stop()?;
         let has_stopped = || self.nodes.get_mut(&position).expect("it is there").has_stopped();
@@ -120,7 +120,7 @@ impl Cluster {
     /// Starts all nodes and waits until they serve.
     ///
     /// # Errors
-    /// If they do not.
+    /// If a node does not become ready.
     pub(crate) fn start(&mut self, pace: &Pace) -> Result<()> {
         self.positions().into_iter().try_for_each(|position| self.start_node(position))?;
         self.await_ready(pace)
@@ -129,7 +129,7 @@ impl Cluster {
     /// Waits until all nodes say that they serve.
     ///
     /// # Errors
-    /// If they do not, or one has ended by itself.
+    /// If a node does not become ready, or has exited unexpectedly.
     pub(crate) fn await_ready(&mut self, pace: &Pace) -> Result<()> {
         let positions = self.positions();
         pace.wait_for("all nodes are ready", READY_MAX, || {
@@ -145,26 +145,23 @@ impl Cluster {
     /// If it cannot be started.
     pub(crate) fn start_node(&mut self, position: usize) -> Result<()> {
         let pid = self.node(position).start()?;
-        match &self.throttles {
-            Some(throttles) => throttles.take_in(position, pid),
-            None => Ok(()),
-        }
+        self.throttles.as_ref().map_or(Ok(()), |throttles| throttles.take_in(position, pid))
     }
 
     /// A node, by position.
     ///
     /// # Panics
-    /// If it is gone.
+    /// If there is no node at `position`.
     pub(crate) fn node(&mut self, position: usize) -> &mut Node {
         self.nodes.get_mut(&position).expect("a node that is there")
     }
 
-    /// Where there are nodes, ascending.
+    /// Returns the positions of all nodes, ascending.
     pub(crate) fn positions(&self) -> Vec<usize> {
         self.nodes.keys().copied().collect()
     }
 
-    /// Cuts as told, and nowhere else.
+    /// Replaces the current network partition with `cut`.
     ///
     /// # Errors
     /// If nftables refuses.
@@ -172,33 +169,33 @@ impl Cluster {
         self.networks.apply(cut)
     }
 
-    /// Lets the disk of a node do so many requests a second; `None`: as many as it can.
+    /// Limits a node's disk to `requests` per second. `None` removes the limit.
     ///
     /// # Errors
     /// If the kernel refuses.
     ///
     /// # Panics
-    /// If nobody asked for slow disks.
+    /// If slow-disk faults are disabled.
     pub(crate) fn throttle(&self, position: usize, requests: Option<u32>) -> Result<()> {
         let throttles = self.throttles.as_ref().expect("made for this kind of fault");
         throttles.limit(position, self.nodes[&position].disk.device(), requests)
     }
 
-    /// Demands that no process has ended by itself.
+    /// Checks that all started nodes still run.
     ///
     /// # Errors
-    /// If one has.
+    /// If a node has exited unexpectedly.
     pub(crate) fn check_alive(&mut self) -> Result<()> {
         self.nodes.values_mut().try_for_each(Node::check_alive)
     }
 
-    /// Where clients find the nodes that have joined.
+    /// Returns the native client addresses of the nodes that have joined.
     pub(crate) fn targets(&self) -> Vec<String> {
         let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
         joined.map(|(position, _)| client_address(*position).to_string()).collect()
     }
 
-    /// The same for clients of Redis.
+    /// Returns the Redis addresses of the nodes that have joined.
     pub(crate) fn doors(&self) -> Vec<SocketAddr> {
         let joined = self.nodes.iter().filter(|(_, node)| !node.is_joining());
         joined.map(|(position, _)| node::redis_address(*position)).collect()
@@ -207,5 +204,5 @@ impl Cluster {
 
 pub(crate) const STOPPED_MAX: Duration = Duration::from_secs(30);
 
-/// A start reads its log first.
+/// The timeout for readiness. It is long because a starting node replays its log.
 const READY_MAX: Duration = Duration::from_mins(2);

@@ -1,4 +1,4 @@
-//! Nodes are asked and told as their operators do it: by `sunstar ctl`.
+//! Queries and administers nodes through `sunstar ctl`, as an operator would.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,19 +13,19 @@ use crate::map::Map;
 use crate::node::admin_address;
 use crate::trouble::{Result, Trouble, at};
 
-/// The program, with what it is asked for.
+/// A runner of `sunstar ctl` commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Control {
     /// The server's binary.
     pub(crate) server: PathBuf,
 }
 
-/// What one node says of itself.
+/// One node's entry in the output of `ctl status`.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct NodeAnswer {
-    /// Whether it serves.
+    /// Whether the node is ready.
     pub(crate) ready: bool,
-    /// None while it cannot say.
+    /// The node's status; `None` while it is unavailable.
     status: Option<NodeStatus>,
 }
 
@@ -35,17 +35,17 @@ struct Answers {
 }
 
 impl NodeAnswer {
-    /// Which node it is, if it says.
+    /// Returns the node's ID, if it has reported a status.
     pub(crate) fn node(&self) -> Option<u64> {
         self.status.as_ref().map(|status| status.node)
     }
 
-    /// Its replicas.
+    /// Returns the node's replicas.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupStatus> {
         self.cores().flat_map(|core| &core.groups)
     }
 
-    /// Whether it keeps another node out.
+    /// Returns whether the node rejects the connections of another node.
     pub(crate) fn refuses(&self) -> bool {
         self.status.as_ref().is_some_and(|status| !status.refused.is_empty())
     }
@@ -66,7 +66,7 @@ impl NodeAnswer {
 }
 
 impl Control {
-    /// What these nodes say of themselves; they must not stand still.
+    /// Returns the status of `nodes`, which must not be paused.
     ///
     /// # Errors
     /// If the program fails.
@@ -75,11 +75,11 @@ impl Control {
         words.extend(hash.then_some("--hash"));
         let said = self.run(&words, nodes)?;
         let answers: Answers = serde_json::from_str(&said.text)
-            .map_err(|error| Trouble::broken(format!("ctl status: {error}: {}", said.text)))?;
+            .map_err(|error| Trouble::Broken(format!("ctl status: {error}: {}", said.text)))?;
         Ok(answers.nodes)
     }
 
-    /// The shard map of an epoch, or the newest; None if nobody says.
+    /// Returns the shard map of `epoch` or the newest one, or `None` if `ctl` gets no map.
     ///
     /// # Errors
     /// If the program fails.
@@ -93,10 +93,10 @@ impl Control {
         }
         let map = serde_json::from_str(&said.text);
         map.map(Some)
-            .map_err(|error| Trouble::broken(format!("ctl groups: {error}: {}", said.text)))
+            .map_err(|error| Trouble::Broken(format!("ctl groups: {error}: {}", said.text)))
     }
 
-    /// Begins to ask what may take long; the answer goes to `said`.
+    /// Starts a long-running `ctl` command, whose output goes to the file `said`.
     ///
     /// # Errors
     /// If the program cannot be run.
@@ -136,18 +136,18 @@ impl Control {
     }
 }
 
-/// What the program said.
+/// The result of a `ctl` command.
 #[derive(Clone, Debug)]
 pub(crate) struct Said {
-    /// Whether it is done.
+    /// Whether the command exited with 0.
     pub(crate) succeeded: bool,
     pub(crate) text: String,
-    /// Why not.
+    /// The command's standard error.
     pub(crate) complaint: String,
 }
 
-/// By group: which node has a replica, and how that is. Not the further lanes of those with several leaders: they
-/// have no state of their own.
+/// Returns the status of each replica, by group and node. Additional lanes are omitted, because they have no
+/// state of their own.
 pub(crate) fn replicas(answers: &[NodeAnswer]) -> BTreeMap<u32, BTreeMap<u64, &GroupStatus>> {
     let mut replicas: BTreeMap<u32, BTreeMap<_, _>> = BTreeMap::new();
     for answer in answers {

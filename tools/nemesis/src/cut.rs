@@ -1,7 +1,7 @@
-//! Which packets do not arrive: partitions as sets of one-way cuts, and as rules of nftables.
+//! Network partitions, as sets of blocked one-way links and as nftables rules.
 //!
-//! A packet is dropped where it arrives, by where it comes from: so each direction can be cut alone.
-//! The administration of a node is asked from the hub, and is cut off with the clients.
+//! The receiver drops packets by source address, so each direction can be blocked separately. Admin requests
+//! come from the hub, so they are blocked together with the clients.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 
 use fastrand::Rng;
 
-/// Somebody with an address: a node by position, or whoever is in the hub.
+/// A network endpoint: a node by position, or the hub, where the clients run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     /// A node.
@@ -19,7 +19,7 @@ pub(crate) enum Host {
 }
 
 impl Host {
-    /// Its address.
+    /// Returns the host's IP address.
     pub(crate) fn address(self) -> Ipv4Addr {
         let host = match self {
             Self::Node(position) => u8::try_from(position + 1).expect("few nodes"),
@@ -29,14 +29,14 @@ impl Host {
     }
 }
 
-/// From whom to whom nothing goes through.
+/// A partition: the (source, destination) pairs whose packets are dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cut {
     dropped: BTreeSet<(Host, Host)>,
 }
 
 impl Cut {
-    /// Nothing between the places of one side and of another, either way.
+    /// Blocks all traffic between two sets of hosts, in both directions.
     pub(crate) fn between(side: &[Host], other: &[Host]) -> Self {
         let mut cut = Self::default();
         for (&a, &b) in side.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
@@ -45,26 +45,26 @@ impl Cut {
         cut
     }
 
-    /// One node alone; its clients reach it still unless `clients` too are cut off.
+    /// Isolates a node from the other nodes, and from the clients too if `clients` is set.
     pub(crate) fn isolate(node: usize, nodes: &[usize], clients: bool) -> Self {
         let others = all_but(node, nodes).into_iter().map(Host::Node);
         let others: Vec<_> = others.chain(clients.then_some(Host::Hub)).collect();
         Self::between(&[Host::Node(node)], &others)
     }
 
-    /// What one node says is not heard by the others, or the other way round.
+    /// Blocks a node's packets to the other nodes if `mute`, and otherwise their packets to it.
     pub(crate) fn one_way(node: usize, nodes: &[usize], mute: bool) -> Self {
         let others = all_but(node, nodes).into_iter().map(Host::Node);
         let pair = |other| if mute { (Host::Node(node), other) } else { (other, Host::Node(node)) };
         Self { dropped: others.map(pair).collect() }
     }
 
-    /// Everybody reaches `bridge`, which is on both sides; nobody else reaches the other side.
+    /// Splits the nodes into two sides, both of which can still reach `bridge`.
     pub(crate) fn bridge(bridge: usize, nodes: &[usize], random: &mut Rng) -> Self {
         Self::sides(all_but(bridge, nodes), random)
     }
 
-    /// Two sides, neither of them empty.
+    /// Splits the nodes into two random, non-empty sides.
     pub(crate) fn split(nodes: &[usize], random: &mut Rng) -> Self {
         Self::sides(nodes.to_vec(), random)
     }
@@ -76,7 +76,7 @@ impl Cut {
         Self::between(&places(one), &places(other))
     }
 
-    /// From whom `to` hears nothing.
+    /// Returns the hosts whose packets to `to` are dropped.
     fn unheard_by(&self, to: Host) -> impl Iterator<Item = Host> {
         self.dropped.iter().filter(move |(_, found)| *found == to).map(|(from, _)| *from)
     }

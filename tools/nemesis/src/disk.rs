@@ -1,4 +1,4 @@
-//! Disks: one for each node, a file with ext4 on a loop device, so that it can be full, slow or lost alone.
+//! Gives each node its own ext4 disk on a loop device, so that it can be filled, slowed or wiped separately.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,14 +14,14 @@ pub(crate) struct Disk {
     mounted: Mounted,
 }
 
-/// Some segments and snapshots fit.
+/// The size of a disk: enough for a few log segments and snapshots.
 const IMAGE_BYTES: u64 = 768 << 20;
 
 impl Disk {
-    /// Makes an empty one called `name` in `room`.
+    /// Creates an empty disk called `name` in the directory `room`.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn make(room: &Path, name: &str) -> Result<Self> {
         let image = room.join(format!("{name}.image"));
         Ok(Self { mounted: Mounted::create(&image, IMAGE_BYTES, &room.join(name))? })
@@ -32,30 +32,30 @@ impl Disk {
         self.mounted.directory().join("data")
     }
 
-    /// Its device.
+    /// Returns the path of the disk's loop device.
     pub(crate) fn device(&self) -> &Path {
         self.mounted.device()
     }
 
-    /// Everything on it is gone.
+    /// Deletes the node's data directory.
     ///
     /// # Errors
-    /// If the system refuses. The node must not run.
+    /// If a system operation fails. The node must not run.
     pub(crate) fn wipe(&self) -> Result<()> {
         let data = self.data();
         std::fs::remove_dir_all(&data).map_err(at("remove", &data))
     }
 
-    /// Takes all the room that is left.
+    /// Occupies all free space with a ballast file.
     ///
     /// # Errors
-    /// If not even a name can be written.
+    /// If the ballast file cannot be created.
     pub(crate) fn fill(&self) -> Result<()> {
         let path = self.ballast();
         let mut options = File::options();
         let file = options.write(true).create(true).truncate(false).open(&path);
         let file = file.map_err(at("create", &path))?;
-        // What was free before is ballast already.
+        // An existing ballast file is extended.
         let mut at_byte = file.metadata().map_err(at("look at", &path))?.len();
         let mut length = IMAGE_BYTES;
         while length >= BLOCK {
@@ -67,10 +67,10 @@ impl Disk {
         Ok(())
     }
 
-    /// There is room again.
+    /// Frees space by removing the ballast file.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn empty(&self) -> Result<()> {
         let path = self.ballast();
         std::fs::remove_file(&path).map_err(at("remove", &path))
@@ -81,5 +81,5 @@ impl Disk {
     }
 }
 
-/// What ext4 gives out at least.
+/// The smallest allocation of ext4, in bytes.
 const BLOCK: u64 = 4 << 10;

@@ -1,4 +1,4 @@
-//! Changes of the shard map: asked for while nodes are killed, cut off and starved, and brought to their end.
+//! Requests shard map changes during faults, and drives them to completion.
 //!
 //! ```text
 //!   wish ──▶ errand: `ctl move --wait` | join --wait | leave --wait, forget
@@ -7,10 +7,10 @@
 //!                  ──refused──▶ dropped and counted  any other answer: a finding
 //! ```
 //!
-//! Each question is a process of `sunstar ctl` of its own that goes on through the rounds, as an operator's
-//! would; nothing waits for it but the end of the run. What cannot be repeated, and was not answered, is
-//! left to the shard master: a group more or less is no harm. A node is decommissioned and stopped between
-//! rounds only, so that no fault of the round is done to a process that is meant to go.
+//! Each request is a separate `sunstar ctl` process that keeps running across rounds, as an operator's would.
+//! Only the end of the run waits for it. An unanswered request that is unsafe to repeat is not retried, since
+//! one group more or less does no harm. Nodes are decommissioned and stopped only between rounds, so that no
+//! fault targets a process that is about to exit.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
@@ -33,72 +33,72 @@ use crate::schedule::{Change, Known};
 use crate::trouble::{Result, Trouble, at};
 use crate::wish::Wish;
 
-/// Who sees to the changes.
+/// The driver of shard map changes.
 #[derive(Debug)]
 pub(crate) struct Governor {
     errands: Vec<Errand>,
     epochs: Epochs,
     changes: Changes,
-    /// With how many nodes the cluster began.
+    /// The initial number of nodes.
     nodes_at_first: usize,
-    /// Where the next node will be: no position is used twice.
+    /// The position of the next node to join. Positions are never reused.
     next_position: usize,
-    /// Where answers lie.
+    /// The directory for the output of `ctl` commands.
     room: PathBuf,
     questions: u32,
     random: Rng,
 }
 
-/// A change that is under way.
+/// A shard map change in progress.
 #[derive(Debug)]
 struct Errand {
     kind: Kind,
     wish: Wish,
-    /// What is left to be done; the first may be under way.
+    /// The remaining steps. The first may be in progress.
     steps: VecDeque<Step>,
     asking: Option<Asking>,
-    /// How often the first step was asked for.
+    /// The number of attempts at the first step.
     asked: u32,
     began: Duration,
-    /// The first step is not tried before.
+    /// The earliest time of the next attempt.
     next: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    /// `sunstar ctl` with these words.
+    /// Runs `sunstar ctl` with these arguments.
     Ask(Vec<String>),
-    /// The same, between rounds.
+    /// Runs `sunstar ctl` with these arguments, but only between rounds.
     AskCalmly(Vec<String>),
-    /// A node that joins is killed on the way, and started again.
+    /// Kills and restarts a joining node.
     Stumble(usize),
-    /// A node is ready.
+    /// Waits until a joining node is ready.
     Arrive(usize),
-    /// A node that was removed ends.
+    /// Stops a decommissioned node.
     Dismiss(usize),
 }
 
-/// A question under way; its process is killed when it is dropped.
+/// A running `ctl` command, which is killed on drop.
 #[derive(Debug)]
 struct Asking {
     process: Process,
     answer: PathBuf,
 }
 
-/// What an answer means.
+/// The classification of a `ctl` result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
     Done,
-    /// It may pass: asked again.
+    /// A transient failure, which is retried.
     Again(String),
-    /// For good.
+    /// A permanent rejection.
     Refused(String),
-    /// Nothing that the tool should say.
+    /// An unexpected result, which fails the run.
     Finding(String),
 }
 
 impl Governor {
-    /// Nothing is asked yet.
+    /// Creates a governor without pending changes.
     pub(crate) fn new(seed: u64, nodes: usize, room: &Path) -> Self {
         Self {
             errands: Vec::new(),
@@ -112,10 +112,10 @@ impl Governor {
         }
     }
 
-    /// What is known of the cluster. All its nodes must be up, so that they answer.
+    /// Queries the current state of the cluster. All nodes must be up.
     ///
     /// # Errors
-    /// If they do not.
+    /// If the nodes do not answer.
     pub(crate) fn look(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Known> {
         let positions = cluster.positions();
         let map = pace.wait_for("the shard master answers", ANSWERED_MAX, || {
@@ -140,7 +140,7 @@ impl Governor {
         Ok(Known { nodes, hosts, settled, nodes_at_first, map, busy })
     }
 
-    /// Asks for the newest map, and all between that and what is known.
+    /// Fetches the newest shard map, and all earlier epochs that are not recorded yet.
     fn note_epochs(&mut self, cluster: &Cluster, nodes: &[usize]) -> Result<Option<Map>> {
         let Some(map) = cluster.control.map(nodes, None)? else { return Ok(None) };
         for epoch in self.epochs.known() + 1..map.epoch {
@@ -154,7 +154,7 @@ impl Governor {
     /// Begins a change.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn begin(
         &mut self,
         change: &Change,
@@ -179,17 +179,17 @@ impl Governor {
         self.changes.asked(change.kind);
         let stumble = Duration::from_millis(self.random.u64(0..2_000));
         let waits =
-            if matches!(steps.front(), Some(Step::Stumble(_))) { stumble } else { NOT_AT_ALL };
+            if matches!(steps.front(), Some(Step::Stumble(_))) { stumble } else { Duration::ZERO };
         let (kind, wish, next) = (change.kind, change.wish, now + waits);
         let (asking, asked, began) = (None, 0, now);
         self.errands.push(Errand { kind, wish, steps, asking, asked, began, next });
         self.go_on(cluster, pace, false)
     }
 
-    /// Takes answers, and asks for what comes next. `calm`: no fault is under way.
+    /// Collects finished commands, and starts the next steps. `calm` means that no fault is active.
     ///
     /// # Errors
-    /// If the system refuses, or an answer is none that may be.
+    /// If a system call fails, or `ctl` gives an unexpected result.
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, pace: &Pace, calm: bool) -> Result<()> {
         let now = pace.running_time();
         let mut i = 0;
@@ -198,8 +198,7 @@ impl Governor {
             if self.errands[i].asking.is_none() && self.errands[i].next <= now {
                 self.take_step(i, cluster, pace, calm)?;
             }
-            let errand = &self.errands[i];
-            if errand.steps.is_empty() {
+            if self.errands[i].steps.is_empty() {
                 self.errands.remove(i);
             } else {
                 i += 1;
@@ -230,14 +229,13 @@ impl Governor {
                 self.changes.refused(errand.kind, &reason);
             }
             Verdict::Finding(why) => {
-                let wish = errand.wish;
-                return Err(Trouble::Broken(format!("{wish}: {why}")));
+                return Err(Trouble::Broken(format!("{}: {why}", errand.wish)));
             }
         }
         Ok(())
     }
 
-    /// Does what comes next, if that can be done now.
+    /// Starts the next step of change `i`, if it may run now.
     fn take_step(
         &mut self,
         i: usize,
@@ -287,14 +285,14 @@ impl Governor {
         }
     }
 
-    /// What is under way.
+    /// Prints the changes that are in progress.
     pub(crate) fn tell(&self) {
         for Errand { wish, steps, asked, .. } in &self.errands {
             eprintln!("under way: {wish}, asked {asked} times, {steps:?} left");
         }
     }
 
-    /// Asks any node that has joined.
+    /// Starts a `ctl` command against the joined nodes, in random order.
     fn ask(&mut self, i: usize, words: &[String], cluster: &mut Cluster) -> Result<()> {
         let mut asked = self.members(cluster);
         self.random.shuffle(&mut asked);
@@ -319,11 +317,11 @@ impl Governor {
         nodes
     }
 
-    /// Brings everything that was begun to its end, and waits until all is as the map says. There must be no
-    /// faults any more.
+    /// Completes all pending changes, and waits until the cluster matches the shard map. All faults must have
+    /// been healed.
     ///
     /// # Errors
-    /// If that does not come about in time.
+    /// If the cluster does not converge in time.
     pub(crate) fn finish(&mut self, cluster: &mut Cluster, pace: &Pace) -> Result<Map> {
         pace.wait_for("changes of the map come to their end", FINISHED_MAX, || {
             cluster.check_alive()?;
@@ -343,7 +341,7 @@ impl Governor {
         Ok(self.look(cluster, pace)?.map)
     }
 
-    /// The maps that were in force, and what became of the changes.
+    /// Returns the recorded shard maps, and the statistics of the changes.
     pub(crate) fn into_parts(self) -> (Epochs, Changes) {
         (self.epochs, self.changes)
     }
@@ -360,7 +358,7 @@ fn has_all(map: &Map, position: usize, answer: &NodeAnswer) -> bool {
     })
 }
 
-/// What `wish` takes, but for a node that joins.
+/// Returns the steps of `wish`. `begin` builds those of a joining node instead.
 fn steps(wish: Wish) -> VecDeque<Step> {
     let words = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let ask = |text| Step::Ask(words(text));
@@ -386,7 +384,7 @@ fn steps(wish: Wish) -> VecDeque<Step> {
 }
 
 impl Errand {
-    /// What the exit code and the answer to the first step mean.
+    /// Classifies the exit code and the output of the current step.
     fn judge(&self, code: Option<i32>, said: &str) -> Verdict {
         if code == Some(0) {
             return Verdict::Done;
@@ -399,15 +397,15 @@ impl Errand {
             return finding();
         }
         match &reason[..] {
-            // Whether it came to be is not known; asked for again there would be another.
+            // The group may have been added, so a retry could add a second one.
             "silent" if self.kind == Kind::JoinGroup => Verdict::Refused(reason),
             "silent" | "no-leader" | "not-ready" | "under-way" | "node-down" | "no-room" => {
                 Verdict::Again(reason)
             }
             "refused" => Verdict::Refused(reason),
-            // It was removed, but that answer was lost.
+            // An earlier attempt removed the node, but its reply was lost.
             "unknown-node" if self.asked > 1 && self.removes() => Verdict::Done,
-            // What was known when it was chosen may be so no more.
+            // The shard map may have changed since the move was chosen.
             "unknown-group" if self.kind == Kind::MoveSlots => Verdict::Refused(reason),
             "invalid" if matches!(self.wish, Wish::MoveHalf { .. }) => Verdict::Refused(reason),
             _ => finding(),
@@ -419,12 +417,11 @@ impl Errand {
     }
 }
 
-const NOT_AT_ALL: Duration = Duration::ZERO;
-/// Between two questions for the same.
+/// The delay before a `ctl` command is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// All nodes are up: they elect a leader, and it answers.
+/// The timeout for the shard master to elect a leader and answer, once all nodes are up.
 const ANSWERED_MAX: Duration = Duration::from_mins(1);
-/// After the last fault.
+/// The timeout for changes to complete after the last fault.
 const FINISHED_MAX: Duration = Duration::from_mins(2);
 
 #[cfg(test)]
@@ -432,7 +429,7 @@ mod tests {
     use super::*;
 
     fn errand(kind: Kind, wish: Wish) -> Errand {
-        let (asking, asked, now) = (None, 1, NOT_AT_ALL);
+        let (asking, asked, now) = (None, 1, Duration::ZERO);
         Errand { kind, wish, steps: steps(wish), asking, asked, began: now, next: now }
     }
 

@@ -1,8 +1,8 @@
-//! Faults as they are done, and undone.
+//! Injects the faults of a round, and heals them.
 //!
-//! What was done is undone in this order: networks, disks, clocks, processes; then every group must take
-//! writes; then lost nodes are replaced, and groups get their voters back. Liveness is promised to a healthy
-//! majority, not only to a whole cluster. Changes of the map begin between the faults, and are not undone.
+//! Faults are healed in this order: networks, disks, clocks, processes. Then every group must accept writes.
+//! Only afterwards are wiped nodes replaced and voters restored, because liveness needs just a healthy
+//! majority. Shard map changes start between the faults, and are not undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,40 +23,40 @@ use crate::schedule::{Action, Fault, Known, Round};
 use crate::trouble::Result;
 use crate::wire::Wire;
 
-/// What is to be undone.
+/// The active faults, which must be healed.
 #[derive(Debug, Default)]
 struct Debts {
-    /// What cuts off and lets through again.
+    /// The partition that is repeatedly applied and lifted.
     flapping: Option<Cut>,
     is_cut: bool,
     full: BTreeSet<usize>,
     slow: BTreeSet<usize>,
     jumped: BTreeSet<usize>,
     paused: BTreeSet<usize>,
-    /// Asked to stop; not to be started before they have.
+    /// The nodes that got SIGTERM, and must exit before they are restarted.
     stopping: BTreeSet<usize>,
-    /// Started anew with right clocks.
+    /// The nodes that must be restarted with the correct clock rate.
     rated: BTreeSet<usize>,
-    /// Without a process.
+    /// The nodes that have no process.
     down: BTreeSet<usize>,
     wiped: BTreeSet<usize>,
-    /// Groups with other voters, and those they had.
+    /// The original voters of each group whose membership was changed.
     changed: BTreeMap<u32, Vec<u64>>,
 }
 
-/// A round under way.
+/// A round of faults in progress.
 #[derive(Debug)]
 pub(crate) struct Injection<'a> {
     cluster: &'a mut Cluster,
     pace: &'a Pace,
     known: &'a Known,
-    /// Bad wires lose what this says.
+    /// The seed for packet loss and delay.
     seed: u64,
     debts: Debts,
 }
 
 impl<'a> Injection<'a> {
-    /// Nothing is done yet.
+    /// Creates a round without active faults.
     pub(crate) fn new(
         cluster: &'a mut Cluster,
         pace: &'a Pace,
@@ -66,17 +66,20 @@ impl<'a> Injection<'a> {
         Self { cluster, pace, known, seed, debts: Debts::default() }
     }
 
-    /// Does all of a round, and lets it last.
+    /// Injects all faults of a round, and keeps them active for its hold time.
     ///
     /// # Errors
     /// If a fault cannot be done, or Ctrl-C comes.
     pub(crate) fn perform(&mut self, round: &Round, governor: &mut Governor) -> Result<()> {
-        for (number, fault) in round.faults.iter().enumerate() {
-            self.begin_changes(round, number, governor)?;
-            self.inject(fault)?;
-            self.pace.pause(round.gap)?;
+        for injected in 0..=round.faults.len() {
+            for change in round.changes.iter().filter(|change| change.after == injected) {
+                governor.begin(change, self.known, self.cluster, self.pace)?;
+            }
+            if let Some(fault) = round.faults.get(injected) {
+                self.inject(fault)?;
+                self.pace.pause(round.gap)?;
+            }
         }
-        self.begin_changes(round, round.faults.len(), governor)?;
         let flapping = self.debts.flapping.clone();
         let until = self.pace.running_time() + round.hold;
         while self.pace.running_time() < until {
@@ -87,19 +90,6 @@ impl<'a> Injection<'a> {
                 self.pace.pause(FLAP)?;
                 self.cluster.cut(cut)?;
             }
-        }
-        Ok(())
-    }
-
-    /// Asks for what is wanted after so many faults.
-    fn begin_changes(
-        &mut self,
-        round: &Round,
-        after: usize,
-        governor: &mut Governor,
-    ) -> Result<()> {
-        for change in round.changes.iter().filter(|change| change.after == after) {
-            governor.begin(change, self.known, self.cluster, self.pace)?;
         }
         Ok(())
     }
@@ -145,7 +135,7 @@ impl<'a> Injection<'a> {
                 self.restart_at(*node, *percent)
             }
             Action::Transfer { group, to } => {
-                // Refused if the group has no leader just now: that is an answer, too.
+                // A rejection is acceptable, because the group may have no leader at the moment.
                 let words = ["group", "transfer", &format!("g{group}"), &name(*to), "--no-wait"];
                 self.cluster.control.run(&words, &[*to]).map(drop)
             }
@@ -178,8 +168,8 @@ impl<'a> Injection<'a> {
         self.cluster.start_node(node)
     }
 
-    /// Fills disks, and writes until that is noticed: there is room in what nodes have set aside. What they
-    /// give back of that for their snapshots is taken from them, too.
+    /// Fills disks, and writes until the nodes have used up their preallocated space and report a full disk.
+    /// Any space that they release for snapshots is filled too.
     fn fill(&mut self, nodes: &[usize]) -> Result<()> {
         self.debts.full.extend(nodes);
         // Once most replicas of a group refuse to write, the others are never asked to.
@@ -191,7 +181,7 @@ impl<'a> Injection<'a> {
                 self.cluster.node(*node).disk.fill()?;
             }
             write_bulk(&targets, &keys);
-            // What is written must go through the logs of these nodes, wherever slots are by now.
+            // Slots may have moved, and the writes must still reach the logs of these nodes.
             if let Some(map) = self.cluster.control.map(&self.known.nodes, None)? {
                 keys = map.keys_on(&ids);
             }
@@ -201,10 +191,10 @@ impl<'a> Injection<'a> {
         })
     }
 
-    /// Undoes what keeps nodes from being a healthy majority.
+    /// Heals all faults that prevent a healthy majority.
     ///
     /// # Errors
-    /// If the system refuses, or a node does not do as it is told.
+    /// If a system operation fails, or a node does not do as it is told.
     pub(crate) fn heal(&mut self) -> Result<()> {
         if std::mem::take(&mut self.debts.is_cut) {
             self.cluster.cut(&Cut::default())?;
@@ -236,7 +226,7 @@ impl<'a> Injection<'a> {
         Ok(())
     }
 
-    /// Undoes the rest: lost nodes are let in again, groups get their voters back.
+    /// Replaces wiped nodes, and restores the voters of changed groups.
     ///
     /// # Errors
     /// If that does not succeed in time.
@@ -250,7 +240,7 @@ impl<'a> Injection<'a> {
             let restored = self.pace.wait_for("a group gets its voters back", REPAIRED_MAX, || {
                 let Some(map) = control.map(hosts, None)? else { return Ok(None) };
                 if map.members(group).is_none() {
-                    // It was forgotten meanwhile.
+                    // The group was removed meanwhile.
                     return Ok(Some(()));
                 }
                 let voters = successors(&home, hosts, &map);
@@ -263,7 +253,7 @@ impl<'a> Injection<'a> {
         self.cluster.check_alive()
     }
 
-    /// Has a node let in again that lost its disk, and waits until nobody keeps it out.
+    /// Replaces a wiped node, and waits until no node rejects it.
     fn replace(&mut self, node: usize) -> Result<()> {
         let nodes = &self.known.nodes;
         let asked = *nodes.iter().find(|other| **other != node).expect("there are three at least");
@@ -285,7 +275,7 @@ impl<'a> Injection<'a> {
     }
 }
 
-/// These nodes, and others of `hosts`, by position, for those that are about to go.
+/// Returns `nodes`, with other `hosts` (positions) in place of those that are draining or removed.
 fn successors(nodes: &[u64], hosts: &[usize], map: &Map) -> Vec<u64> {
     let others = hosts.iter().map(|position| *position as u64 + 1);
     let others = others.filter(|node| !nodes.contains(node));
@@ -303,13 +293,13 @@ fn write_bulk(targets: &[String], keys: &[String]) {
     probe::write(&mut client, &mut keys, &vec![b'b'; BULK_BYTES]);
 }
 
-/// Of a group.
+/// The number of replicas per group.
 const REPLICAS: usize = 3;
 
-/// How long a flapping partition stands, and does not stand.
+/// The duration of each on and off phase of a flapping partition.
 const FLAP: Duration = Duration::from_millis(300);
 
-/// Some hundred of these fill a segment.
+/// The size of the values that fill the log. Over a hundred fill a segment.
 const BULK_BYTES: usize = 256 << 10;
 const BULK_KEYS: usize = 16;
 

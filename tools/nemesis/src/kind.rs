@@ -1,11 +1,10 @@
-//! The kinds of trouble, faults and changes of the shard map, by the names under which they are counted and
-//! left out.
+//! The kinds of faults and shard map changes, named as on the command line and in reports.
 
 use std::fmt;
 
 use clap::ValueEnum;
 
-/// A kind of trouble.
+/// A kind of fault or shard map change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Kind {
     /// SIGKILL of one node.
@@ -61,18 +60,18 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Its name on the command line and in tables.
+    /// Returns the kind's name on the command line and in tables.
     pub(crate) fn name(self) -> String {
         let value = self.to_possible_value().expect("no kind is hidden");
         value.get_name().to_owned()
     }
 
-    /// All of them.
+    /// Returns all kinds.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         Self::value_variants().iter().copied()
     }
 
-    /// Whether it changes the shard map, at a time of its own: nothing undoes it, it is brought to its end.
+    /// Returns whether this is a shard map change, which runs to completion and is never undone.
     pub(crate) const fn is_change(self) -> bool {
         matches!(
             self,
@@ -80,17 +79,16 @@ impl Kind {
         )
     }
 
-    /// Whether the two must not come together.
+    /// Returns whether two kinds must not occur in the same round.
     ///
-    /// A node that lost its disk is let in again by a change of every group's members, which each node
-    /// notes on its disk.
+    /// Replacing a wiped node changes every group's membership, which each node must write to its disk.
     pub(crate) fn bars(self, other: Self) -> bool {
         let alone = |kind| {
             matches!(kind, Self::Membership | Self::FullDisk | Self::FullDisks | Self::WipedDisk)
         };
         let wipes = [self, other].contains(&Self::WipedDisk);
         let fills = |kind| matches!(kind, Self::FullDisk | Self::FullDisks);
-        // Clocks with another rate have no file that says how far they are off.
+        // A clock with a different rate does not read the offset file.
         let times = |kind| matches!(kind, Self::ClockJump | Self::ClockRate);
         self == other
             || wipes && alone(self) && alone(other)
@@ -99,7 +97,7 @@ impl Kind {
             || self.cuts() && other.cuts()
     }
 
-    /// Whether it is a partition; one at a time.
+    /// Returns whether this is a partition. Only one can be active at a time.
     const fn cuts(self) -> bool {
         matches!(self, Self::Isolate | Self::OneWay | Self::Bridge | Self::Flapping)
     }

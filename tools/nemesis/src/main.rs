@@ -1,4 +1,4 @@
-//! `sunstar-nemesis`: faults against real nodes under load, and the proof that nothing promised was broken.
+//! `sunstar-nemesis` injects faults into real nodes under load, and checks that all guarantees hold.
 //!
 //! ```text
 //!  clients ──history──► checks        schedule: rounds of one to three faults, from one seed, and
@@ -9,11 +9,11 @@
 //!  └──────┘ └──────┘ └──────┘
 //! ```
 //!
-//! What it promises to look at: the history is linearizable and each command happened at most once; transactions across
-//! groups are strictly serializable; blocking pops lose no job, pipelines keep their order and flushes leave no key; every
-//! key can be read at last; every group takes writes soon after each heal; no process ends by itself; every
-//! change of the map that was begun comes to its end, or is refused with a reason that may be; no slot was
-//! served by two groups; all replicas end in equal states, where the map says. Absent on purpose: failing and dying disks, which `sunstar-disks` does.
+//! It checks that the history is linearizable, no command ran twice, and cross-group transactions are strictly
+//! serializable. Blocking pops must lose no job, pipelines must keep their order, and flushes must leave no key. Every
+//! group must accept writes soon after each heal, and no process may exit by itself. Every shard map change must
+//! complete or be rejected for a valid reason, and no slot may be served by two groups. At the end, every key must be
+//! readable, and all replicas must be equal and placed as the map says. `sunstar-disks` covers failing disks.
 
 mod clients;
 mod clock;
@@ -164,7 +164,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs; whether all promises were kept.
+/// Performs a run, and returns whether all guarantees held.
 fn perform(arguments: &RunArguments) -> Result<bool> {
     let options = options(arguments)?;
     let begin = || eprintln!("seed {}, commit {}", options.seed, options.commit);
@@ -172,9 +172,7 @@ fn perform(arguments: &RunArguments) -> Result<bool> {
     let report = run::run(&options).inspect_err(|_| begin())?;
     match arguments.output {
         Output::Text => println!("{report}"),
-        Output::Json => {
-            println!("{}", serde_json::to_string(&report).expect("numbers and text"));
-        }
+        Output::Json => println!("{}", serde_json::to_string(&report).expect("numbers and text")),
     }
     Ok(report.ok)
 }

@@ -1,4 +1,4 @@
-//! The shard map, as the shard master tells it.
+//! The shard map, parsed from the output of `sunstar ctl groups`.
 
 use std::collections::BTreeMap;
 
@@ -25,13 +25,13 @@ struct MapNode {
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct MapGroup {
     pub(crate) group: u32,
-    /// The nodes that are to hold it.
+    /// The nodes assigned to the group.
     pub(crate) members: Vec<u64>,
-    /// Whether it is to own nothing.
+    /// Whether the group is giving up all its slots.
     pub(crate) leaving: bool,
-    /// How many slots it is to own.
+    /// The number of slots assigned to the group.
     pub(crate) slot_count: usize,
-    /// Which: runs, both ends included.
+    /// The group's slots, as inclusive ranges.
     #[serde(default)]
     slots: Vec<(u16, u16)>,
 }
@@ -42,23 +42,23 @@ impl Map {
         &self.groups
     }
 
-    /// These, and the shard master's.
+    /// Returns all groups, including the shard master's.
     pub(crate) fn all_groups(&self) -> impl Iterator<Item = &MapGroup> {
         std::iter::once(&self.meta).chain(&self.groups)
     }
 
-    /// The groups that are to own slots.
+    /// Returns the groups that are not leaving.
     pub(crate) fn serving(&self) -> Vec<&MapGroup> {
         self.groups.iter().filter(|group| !group.leaving).collect()
     }
 
-    /// Who is to hold a group.
+    /// Returns the nodes assigned to a group.
     pub(crate) fn members(&self, group: u32) -> Option<&[u64]> {
         let found = self.groups.iter().find(|info| info.group == group);
         found.map(|info| &info.members[..])
     }
 
-    /// Whether a node is listed, and if so, whether it is to hold nothing.
+    /// Returns whether a node is draining, or `None` if it is not in the map.
     pub(crate) fn draining(&self, node: u64) -> Option<bool> {
         self.nodes.iter().find(|listed| listed.node == node).map(|listed| listed.draining)
     }
@@ -77,7 +77,7 @@ impl Map {
         self.keys().into_iter().filter(|(group, _)| is_there(group)).map(|(_, key)| key).collect()
     }
 
-    /// The owner of each slot; 0 of none.
+    /// Returns the owner of each slot, or 0 for an unowned slot.
     pub(crate) fn owners(&self) -> Vec<u32> {
         let mut owners = vec![0; Slot::all().count()];
         for group in &self.groups {
@@ -104,7 +104,7 @@ impl Map {
     }
 }
 
-/// In so many keys there is one of every slot, but for bad luck.
+/// The number of candidate keys, enough to hit every slot with high probability.
 const KEYS_TRIED: u32 = 300_000;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! A network for each node, and a hub that joins them, all of our own making: nothing of the machine's
-//! network is touched.
+//! A network namespace for each node, and a hub that connects them. The host's network is not touched.
 //!
 //! ```text
 //!   namespace …-n1          namespace …-hub                    namespace …-n2
@@ -8,7 +7,7 @@
 //!                              clients, `sunstar ctl`
 //! ```
 //!
-//! Each node drops by nftables what it is not to hear (`cut`); a bad wire (`wire`) goes between.
+//! Each node drops partitioned traffic with nftables (`cut`). A faulty link (`wire`) can be inserted too.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +20,7 @@ use crate::trouble::Result;
 /// The networks; gone when dropped. Processes in them must have ended.
 #[derive(Debug)]
 pub(crate) struct Networks {
-    /// Dropped first: an interface goes with either end's namespace.
+    /// The nodes' namespaces, dropped first. A veth pair is deleted with the namespace of either end.
     nodes: BTreeMap<usize, Network>,
     prefix: String,
     _hub: Network,
@@ -31,7 +30,7 @@ impl Networks {
     /// Makes the hub, and moves the calling thread into it.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn lay(prefix: &str) -> Result<Self> {
         let hub = Network::create(&format!("{prefix}-hub"))?;
         hub.enter()?;
@@ -41,10 +40,10 @@ impl Networks {
         Ok(Self { nodes: BTreeMap::new(), prefix: prefix.to_owned(), _hub: hub })
     }
 
-    /// Makes the network of a node, where nothing is cut.
+    /// Creates a node's namespace, and connects it to the hub.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn add(&mut self, position: usize) -> Result<()> {
         let (end, prefix) = (format!("n{}", position + 1), &self.prefix);
         let node = Network::create(&format!("{prefix}-{end}"))?;
@@ -64,7 +63,7 @@ impl Networks {
         self.nodes.remove(&position);
     }
 
-    /// Cuts as told, and nowhere else.
+    /// Replaces the current network partition with `cut`.
     ///
     /// # Errors
     /// If nftables refuses.
@@ -88,20 +87,20 @@ pub(crate) mod bridge {
 
     use crate::trouble::Result;
 
-    /// A bridge of this name.
+    /// Creates a bridge called `name`.
     pub(crate) fn make(name: &str) -> Result<()> {
         programs::run("ip", &["link", "add", name, "type", "bridge"])?;
         programs::run("ip", &["link", "set", name, "up"])?;
         Ok(())
     }
 
-    /// An interface becomes a port of a bridge, and of no other.
+    /// Attaches an interface to `bridge`, detaching it from any other.
     pub(crate) fn join(port: &str, bridge: &str) -> Result<()> {
         programs::run("ip", &["link", "set", port, "master", bridge, "up"])?;
         Ok(())
     }
 
-    /// Node `number` gets a bridge of its own, which `here` is a port of; `there` takes its place in the hub.
+    /// Moves node `number` to a new bridge with the port `here`, and attaches `there` to the hub instead.
     pub(crate) fn insert(number: usize, here: &str, there: &str) -> Result<()> {
         let own = format!("w{number}");
         make(&own)?;
@@ -110,7 +109,7 @@ pub(crate) mod bridge {
         join(&format!("n{number}"), &own)
     }
 
-    /// Node `number` is a port of the hub again.
+    /// Reattaches node `number` to the hub, and deletes its bridge.
     pub(crate) fn remove(number: usize) -> Result<()> {
         join(&format!("n{number}"), "hub")?;
         programs::run("ip", &["link", "delete", &format!("w{number}")])?;

@@ -1,4 +1,4 @@
-//! One node: its disk, its clock, its network, and the process that runs it, if one does.
+//! A node under test, with its disk, clock, network and process.
 
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,15 +16,15 @@ use crate::trouble::{Result, Trouble, at};
 #[derive(Debug)]
 pub(crate) struct Node {
     server: sunstar_testbed::Node,
-    /// It was asked to stop in its first milliseconds, when SIGTERM still ends any process.
+    /// Whether SIGTERM was sent before the process had installed its handler.
     was_starting: bool,
-    /// It asks to be taken in, and was not ready since: a start that fails is repeated, as whoever
-    /// supervises it would do.
+    /// Whether the node is joining and has not been ready yet. A failed start is then retried, as a
+    /// supervisor would do.
     is_joining: bool,
-    /// How often it was started again because of that.
+    /// The number of restarts after failed joins.
     restarts: u32,
     pub(crate) disk: Disk,
-    /// None: the machine's own clocks.
+    /// The fake clock; `None` if the node uses the host's clocks.
     pub(crate) clock: Option<NodeClock>,
 }
 
@@ -34,8 +34,8 @@ const PEER_PORT: u16 = 7401;
 const ADMIN_PORT: u16 = 7402;
 const REDIS_PORT: u16 = 6379;
 
-/// The settings of the node at `position`, as one of the first. Its log lies in `room`; the kernel shows its network
-/// at `network`.
+/// Returns the settings of a founding node. Its log lies in `room`, and `network` is the path of its network
+/// namespace.
 pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path) -> NodeConfig {
     let mut config = NodeConfig {
         client: client_address(position),
@@ -56,17 +56,17 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
     config
 }
 
-/// Where clients find the node at `position`.
+/// Returns the native client address of the node at `position`.
 pub(crate) fn client_address(position: usize) -> SocketAddr {
     address(position, CLIENT_PORT)
 }
 
-/// Where clients of Redis do.
+/// Returns the Redis address of the node at `position`.
 pub(crate) fn redis_address(position: usize) -> SocketAddr {
     address(position, REDIS_PORT)
 }
 
-/// Where the node at `position` is administered.
+/// Returns the admin address of the node at `position`.
 pub(crate) fn admin_address(position: usize) -> SocketAddr {
     address(position, ADMIN_PORT)
 }
@@ -75,7 +75,7 @@ fn address(position: usize, port: u16) -> SocketAddr {
     (Host::Node(position).address(), port).into()
 }
 
-/// How the node at `position` is called.
+/// Returns the name of the node at `position`, such as `n1`.
 pub(crate) fn name(position: usize) -> String {
     format!("n{}", position + 1)
 }
@@ -88,13 +88,13 @@ impl Node {
         Self { server, was_starting: false, is_joining, restarts: 0, disk, clock }
     }
 
-    /// Starts its process; its id.
+    /// Starts the node's process, and returns its PID.
     ///
     /// # Errors
     /// If it cannot be started.
     ///
     /// # Panics
-    /// If one runs already.
+    /// If the node already has a process.
     pub(crate) fn start(&mut self) -> Result<u32> {
         self.server.config_mut().environment =
             self.clock.iter().flat_map(NodeClock::environment).collect();
@@ -102,7 +102,7 @@ impl Node {
         Ok(self.server.process().pid())
     }
 
-    /// Whether it asks to be taken in, and is not ready.
+    /// Returns whether the node is joining and has not been ready yet.
     pub(crate) const fn is_joining(&self) -> bool {
         self.is_joining
     }
@@ -116,16 +116,16 @@ impl Node {
         names_old
     }
 
-    /// It is ready: from now on it must not end by itself.
+    /// Marks the node as joined. From now on, an unexpected exit fails the run.
     pub(crate) fn has_joined(&mut self) {
         self.is_joining = false;
     }
 
-    /// Everything on its disk is gone; its process must not run. One that joined has to do so again, asking
-    /// the node at `through`; and so has any that is not told so, where those are gone that it would know.
+    /// Wipes the disk of a stopped node. The node will rejoin through the node at `through` if it originally
+    /// joined, or if all of its initial peers are gone (`knows_nobody`).
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn lose_disk(&mut self, through: usize, knows_nobody: bool) -> Result<()> {
         if knows_nobody || self.server.config().get("join").is_some() {
             self.server.config_mut().join_through(admin_address(through));
@@ -134,10 +134,10 @@ impl Node {
         self.disk.wipe()
     }
 
-    /// SIGKILL, whether it stands still or not.
+    /// Sends SIGKILL, which also works on a paused process.
     ///
     /// # Errors
-    /// If it ended by itself before.
+    /// If the process has already exited.
     pub(crate) fn kill(&mut self) -> Result<()> {
         self.check_alive()?;
         self.end();
@@ -152,7 +152,7 @@ impl Node {
         }
     }
 
-    /// SIGTERM; it is to hand over and end by itself.
+    /// Sends SIGTERM, on which the node hands over its leadership and exits.
     ///
     /// # Errors
     /// If it ended before.
@@ -163,10 +163,10 @@ impl Node {
         Ok(())
     }
 
-    /// Whether it has ended after it was asked to.
+    /// Returns `Some` once the node has exited after SIGTERM.
     ///
     /// # Errors
-    /// If it did not end well.
+    /// If the node did not exit cleanly.
     pub(crate) fn has_stopped(&mut self) -> Result<Option<()>> {
         if !self.server.is_started() {
             return Ok(Some(()));
@@ -180,48 +180,39 @@ impl Node {
         Err(Trouble::Broken(format!("{} was asked to stop: {status}", self.server.config().name())))
     }
 
-    /// SIGSTOP: it stands still, and does not know.
+    /// Pauses the node with SIGSTOP.
     ///
     /// # Errors
-    /// If it ended by itself before.
+    /// If the process has already exited.
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.check_alive()?;
         self.server.process().signal(Signal::STOP);
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes the node with SIGCONT.
     pub(crate) fn go_on(&self) {
         self.server.resume();
     }
 
-    /// Demands that its process, if one was started, has not ended by itself.
+    /// Checks that a started node still runs, and restarts it after a failed join.
     ///
     /// # Errors
-    /// If it has.
+    /// If the process has exited unexpectedly.
     pub(crate) fn check_alive(&mut self) -> Result<()> {
-        match self.server.exit_status() {
-            None => Ok(()),
-            // Refused, or nobody took it in.
-            Some(status)
-                if self.is_joining
-                    && matches!(status.code(), Some(1 | 3))
-                    && self.restarts < RESTARTS_MAX =>
-            {
-                self.restarts += 1;
-                self.end();
-                self.start().map(drop)
-            }
-            Some(status) => Err(Trouble::Broken(format!(
-                "{} ended by itself ({status}): see {}",
-                self.server.config().name(),
-                self.server.config().log.display()
-            ))),
+        let Some(status) = self.server.exit_status() else { return Ok(()) };
+        // These exit codes mean that the cluster rejected the join or did not answer.
+        if self.is_joining && matches!(status.code(), Some(1 | 3)) && self.restarts < RESTARTS_MAX {
+            self.restarts += 1;
+            self.end();
+            return self.start().map(drop);
         }
+        let (name, log) = (self.server.config().name(), self.server.config().log.display());
+        Err(Trouble::Broken(format!("{name} ended by itself ({status}): see {log}")))
     }
 }
 
-/// More often nobody starts a node that is refused.
+/// The maximum number of restarts of a node whose join fails.
 const RESTARTS_MAX: u32 = 200;
 
 impl Drop for Node {

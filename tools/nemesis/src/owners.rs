@@ -1,8 +1,8 @@
-//! Who served which slot, and when: never two groups at a time.
+//! Checks that no slot was ever served by two groups at once.
 //!
-//! Every answer names the group that gave it, and every epoch of the map the owner of each slot. So each slot
-//! has a list of periods, one owner each, and every answered command must fit into one of its group's, such
-//! that of two commands of which one began after the other had ended, the later one is in no earlier period:
+//! Every reply names the group that sent it, and every shard map epoch names each slot's owner. So each slot
+//! has a sequence of ownership periods. Every answered command must fit into a period of its group, and a
+//! command that began after another had ended must not be in an earlier period:
 //!
 //! ```text
 //!   epochs     g1 ─────────┬─ g2 ──────┬─ g1 ──▶        time ──▶
@@ -26,18 +26,18 @@ pub(crate) struct Epochs {
 }
 
 impl Epochs {
-    /// The map of an epoch was told.
+    /// Records the slot owners of a map's epoch.
     pub(crate) fn insert(&mut self, map: &Map) {
         self.owners.entry(map.epoch).or_insert_with(|| map.owners());
     }
 
-    /// The last epoch that is known with all before it.
+    /// Returns the last epoch up to which all maps are recorded.
     pub(crate) fn known(&self) -> u64 {
         let in_order = (1..).zip(self.owners.keys()).take_while(|(due, epoch)| due == *epoch);
         in_order.last().map_or(0, |(epoch, _)| epoch)
     }
 
-    /// Who owned a slot, one after the other.
+    /// Returns the successive owners of a slot.
     fn of(&self, slot: Slot) -> Vec<u32> {
         let mut periods: Vec<u32> =
             self.owners.values().map(|owners| owners[slot.position()]).collect();
@@ -46,7 +46,7 @@ impl Epochs {
     }
 }
 
-/// An answer.
+/// An answered command, and the group that answered it.
 #[derive(Debug)]
 struct Served<'a> {
     record: &'a Record,
@@ -56,7 +56,7 @@ struct Served<'a> {
 /// Looks for a slot that two groups served at a time. Returns how many answers were looked at.
 ///
 /// # Errors
-/// What contradicts what, for people.
+/// A description of the contradiction.
 pub(crate) fn check_owners(records: &[Record], epochs: &Epochs) -> Result<u64, String> {
     let mut slots: BTreeMap<u16, Vec<Served<'_>>> = BTreeMap::new();
     let mut count = 0;
@@ -75,9 +75,9 @@ pub(crate) fn check_owners(records: &[Record], epochs: &Epochs) -> Result<u64, S
     Ok(count)
 }
 
-/// `answers`: by the time at which they were asked for.
+/// Checks one slot. `answers` must be sorted by invocation time.
 fn check_slot(slot: Slot, answers: &[Served<'_>], periods: &[u32]) -> Result<(), String> {
-    // By when each ended: which period was certainly over by then, and by whose word.
+    // Each element holds a command's completion time, its ownership period and the command.
     let mut ended: Vec<(Time, usize, &Served<'_>)> = Vec::new();
     let mut placed: Vec<(Time, usize, &Served<'_>)> = Vec::new();
     for served in answers {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
     use crate::map::tests::map;
 
-    /// One key's answers: by whom, from when to when.
+    /// Builds one key's history from (group, invocation time, completion time).
     fn history(answers: &[(u32, u64, u64)]) -> Vec<Record> {
         let record = |&(group, invoked, completed): &(u32, u64, u64)| {
             let place = Place { group: GroupId(group), index: Index(1), position: 0 };
@@ -142,9 +142,9 @@ mod tests {
     fn a_slot_that_moves_is_served_by_one_after_the_other() {
         assert!(fits(&[1, 2], &[(1, 0, 5), (1, 6, 7), (2, 8, 9), (2, 10, 11)]));
         assert!(fits(&[1, 2, 2, 1], &[(1, 0, 5), (2, 8, 9), (1, 10, 11)]));
-        // What an answer waited for may have been before: a retry gets the first result.
+        // A late reply may stem from an earlier period, because a retry gets the first result.
         assert!(fits(&[1, 2], &[(1, 0, 20), (2, 8, 9), (2, 10, 11)]));
-        // Not even asked while it was the owner, as far as clients can tell.
+        // An owner may get no request at all during its period.
         assert!(fits(&[1, 2, 3], &[(1, 0, 5), (3, 6, 7)]));
     }
 

@@ -1,9 +1,8 @@
-//! Time: the only place that reads a clock, sleeps, or hears of Ctrl-C.
+//! The run's clock, its sleeps, and the handling of Ctrl-C.
 //!
-//! What is promised within seconds is promised by a machine that runs. A laptop that was closed, a
-//! hypervisor that paused its guest, a tester's own SIGSTOP: the whole machine, this program included,
-//! stood still, and that time is not the cluster's. A thread that wakes twenty times a second notices,
-//! and its missing wakes are taken off.
+//! Deadlines count only the time in which the machine runs. A suspended laptop, a paused virtual machine or a
+//! tester's SIGSTOP stalls this program too, and must not count against the cluster. A thread that wakes
+//! twenty times a second detects such stalls, and their duration is subtracted.
 
 use std::io;
 use std::sync::Arc;
@@ -15,13 +14,13 @@ use sunstar_client::blocking::Clock;
 
 use crate::trouble::{Result, Trouble};
 
-/// The run's clock, and its end when somebody asks for it.
+/// The run's clock and its interrupt flag.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace {
     clock: Clock,
     /// Set by the first SIGINT or SIGTERM.
     interrupted: Arc<AtomicBool>,
-    /// Milliseconds that this program did not run though it wanted to; only grows.
+    /// The total time for which this program was stalled, in milliseconds.
     stood_still_ms: Arc<AtomicU64>,
 }
 
@@ -29,11 +28,11 @@ impl Pace {
     /// Starts the clock and takes the signals over. A second Ctrl-C ends the program at once.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn start() -> io::Result<Self> {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
-            // In this order: the first signal finds the flag still down.
+            // The shutdown hook is registered first, so that the first signal finds the flag unset.
             let again = Arc::clone(&interrupted);
             signal_hook::flag::register_conditional_shutdown(signal, 130, again)?;
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
@@ -45,22 +44,22 @@ impl Pace {
         Ok(pace)
     }
 
-    /// Since the start.
+    /// Returns the time since the start of the run.
     pub(crate) fn now(&self) -> Duration {
         Duration::from_micros(self.clock.now().0)
     }
 
-    /// Since the start, without the time that everything stood still.
+    /// Returns the time since the start of the run, excluding stalls.
     pub(crate) fn running_time(&self) -> Duration {
         self.now().saturating_sub(self.stood_still())
     }
 
-    /// How long everything stood still.
+    /// Returns the total duration of stalls.
     pub(crate) fn stood_still(&self) -> Duration {
         Duration::from_millis(self.stood_still_ms.load(Ordering::Relaxed))
     }
 
-    /// Waits.
+    /// Sleeps for `time`, not counting stalls.
     ///
     /// # Errors
     /// If Ctrl-C came.
@@ -78,10 +77,10 @@ impl Pace {
         }
     }
 
-    /// Asks again and again until there is an answer, and returns it.
+    /// Polls `attempt` until it yields a value, and returns that value.
     ///
     /// # Errors
-    /// If there is none within `limit`: a broken promise, since only such are waited for.
+    /// If there is no value within `limit`. That is a violation, because only guaranteed events are awaited.
     pub(crate) fn wait_for<T>(
         &self,
         what: &str,
@@ -116,10 +115,10 @@ impl Pace {
     }
 }
 
-/// Between two looks at a condition, and at the clock.
+/// The polling interval for conditions and for stall detection.
 const WAKE: Duration = Duration::from_millis(50);
 
-/// A busy machine makes anyone late; later than this, it stood still.
+/// The wake-up delay above which the machine counts as stalled rather than busy.
 const LATE_MAX: Duration = Duration::from_millis(750);
 
 #[expect(clippy::disallowed_methods, reason = "real processes live in real time")]

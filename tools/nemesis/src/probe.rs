@@ -1,4 +1,4 @@
-//! Liveness: whether every group takes writes, and how soon.
+//! Checks liveness by measuring how soon every group accepts writes.
 
 use std::time::Duration;
 
@@ -6,9 +6,10 @@ use sunstar_base::Micros;
 use sunstar_client::blocking::Client;
 use sunstar_client::{Command, Options};
 
+use crate::clients::impatient;
 use crate::map::Map;
 use crate::pace::Pace;
-use crate::trouble::{Result, Trouble};
+use crate::trouble::Result;
 
 /// A key in each group that owns slots.
 #[derive(Clone, Debug)]
@@ -18,36 +19,27 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// A probe of the groups in `map`. While slots are on their way another group than there may answer:
-    /// somebody must.
+    /// Creates a probe of the groups in `map`. While slots move, a different group may accept a key, but some
+    /// group must.
     pub(crate) fn new(targets: Vec<String>, map: &Map) -> Self {
         Self { targets, keys: map.keys().into_values().collect() }
     }
 
-    /// Waits until every key has taken a write that began from now on; how long that took.
+    /// Waits until a new write to every key has succeeded, and returns how long that took.
     ///
     /// # Errors
-    /// If it takes too long by far, or Ctrl-C comes.
+    /// If the writes do not succeed within two minutes, or on Ctrl-C.
     pub(crate) fn await_writes(&self, pace: &Pace) -> Result<Duration> {
+        let options = Options { operation_timeout: Micros::from_secs(10), ..impatient() };
         let start = pace.running_time();
         let mut waiting = self.keys.clone();
         pace.wait_for("every group takes writes", PATIENCE, || {
-            let Ok(mut client) = self.connect() else { return Ok(None) };
+            // A new client remembers no leader, and has no connection to a dead node.
+            let Ok(mut client) = Client::connect(&self.targets, options) else { return Ok(None) };
             write(&mut client, &mut waiting, b"");
             Ok(waiting.is_empty().then_some(()))
         })?;
         Ok(pace.running_time().saturating_sub(start))
-    }
-
-    /// A client of its own each time: it has no memory of who led, and no connection to the dead.
-    fn connect(&self) -> Result<Client> {
-        let options = Options {
-            operation_timeout: Micros::from_secs(10),
-            request_timeout: Micros::from_millis(700),
-            connect_timeout: Micros::from_millis(700),
-            ..Options::default()
-        };
-        Client::connect(&self.targets, options).map_err(|error| Trouble::broken(error.to_string()))
     }
 }
 
@@ -62,5 +54,5 @@ pub(crate) fn write(client: &mut Client, keys: &mut Vec<String>, value: &[u8]) {
     }
 }
 
-/// After this a cluster counts as dead, not as late.
+/// The timeout after which a cluster counts as dead rather than slow.
 const PATIENCE: Duration = Duration::from_mins(2);

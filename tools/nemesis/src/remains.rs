@@ -1,7 +1,7 @@
-//! What a run makes outside of its process, and how that is taken down when the run itself could not.
+//! Names a run's system resources, and cleans up those that a killed run left behind.
 //!
-//! All of it is named for the process of its run: a folder with images and logs, file systems mounted in it,
-//! loop devices of images in it, network namespaces, control groups. Nodes end with their run.
+//! The resources are a directory with images and logs, its mounts and loop devices, network namespaces and
+//! control groups. All are named after the run's PID. Nodes exit with their run.
 
 use std::path::{Path, PathBuf};
 
@@ -11,10 +11,10 @@ use sunstar_disks::{filesystem, programs};
 use crate::throttle;
 use crate::trouble::{Result, at};
 
-/// What all names begin with; the number of a process follows.
+/// The prefix of all resource names, followed by the run's PID.
 const PREFIX: &str = "sunstar-nemesis-";
 
-/// What this run's things are called.
+/// Returns the prefix of this run's resource names.
 pub(crate) fn prefix() -> String {
     format!("{PREFIX}{}", std::process::id())
 }
@@ -24,17 +24,17 @@ pub(crate) fn prefix() -> String {
 pub(crate) struct Room(PathBuf);
 
 impl Room {
-    /// Makes it in `parent`.
+    /// Creates the run's directory in `parent`.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a system operation fails.
     pub(crate) fn make(parent: &Path, prefix: &str) -> Result<Self> {
         let path = parent.join(prefix);
         std::fs::create_dir_all(&path).map_err(at("create", &path))?;
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
@@ -42,22 +42,22 @@ impl Room {
 
 impl Drop for Room {
     fn drop(&mut self) {
-        // Not across file systems: what is still mounted stays, and says so.
+        // A mount point that is still in use cannot be removed, and is reported.
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
             eprintln!("{} stays: {error}", self.0.display());
         }
     }
 }
 
-/// Takes down what runs left behind that are no more; what that was.
+/// Removes the resources of dead runs, and returns a description of each.
 ///
 /// # Errors
-/// If the system refuses.
+/// If a system operation fails.
 pub(crate) fn clean(parent: &Path) -> Result<Vec<String>> {
     let mut removed = Vec::new();
     let networks = entries("/run/netns");
     for name in networks.iter().filter_map(|path| path.file_name()?.to_str()) {
-        // A node that was stopped when its run ended has not noticed.
+        // A node that was paused when its run ended may still exist.
         for process in programs::run("ip", &["netns", "pids", name])?.split_whitespace() {
             removed.extend(end(process).then(|| format!("ended the process {process}")));
         }
@@ -85,13 +85,13 @@ pub(crate) fn clean(parent: &Path) -> Result<Vec<String>> {
     Ok(removed)
 }
 
-/// Whether there was such a process; it is no more.
+/// Kills a process by PID, and returns whether it existed.
 fn end(process: &str) -> bool {
     let process = process.parse().ok().and_then(Pid::from_raw);
     process.is_some_and(|process| kill_process(process, Signal::KILL).is_ok())
 }
 
-/// File systems mounted in folders of runs that are no more.
+/// Returns the mount points that dead runs left behind.
 fn mounts() -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let disks = mounts.lines().filter(|line| line.starts_with("/dev/"));
@@ -99,7 +99,7 @@ fn mounts() -> Vec<PathBuf> {
     directories.map(PathBuf::from).filter(|path| is_orphan(path)).collect()
 }
 
-/// Devices whose images are in such folders.
+/// Returns the loop devices that dead runs left behind.
 fn loop_devices() -> Vec<String> {
     let devices = std::fs::read_dir("/sys/block").into_iter().flatten();
     let image = |path: &Path| std::fs::read_to_string(path.join("loop/backing_file"));
@@ -110,13 +110,13 @@ fn loop_devices() -> Vec<String> {
         .collect()
 }
 
-/// What is in a folder and belongs to a run that is no more.
+/// Returns the entries of `folder` that belong to dead runs.
 fn entries(folder: impl AsRef<Path>) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten();
     entries.filter_map(|entry| Some(entry.ok()?.path())).filter(|path| is_orphan(path)).collect()
 }
 
-/// Whether a part of a path is named for a run that is no more.
+/// Returns whether a component of `path` is named after a dead run.
 fn is_orphan(path: &Path) -> bool {
     let names = path.components().map(|part| part.as_os_str().to_string_lossy());
     names.into_iter().filter_map(|name| process_of(&name)).any(|process| !is_running(process))

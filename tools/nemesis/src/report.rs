@@ -1,4 +1,4 @@
-//! What a run did and found: a table for people, an object for programs.
+//! The report of a run, as a table or as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +10,12 @@ use crate::clients::Told;
 use crate::kind::Kind;
 use crate::verdict::Checked;
 
-/// Faults by kind, with what followed.
+/// The injected faults by kind, with their recovery times.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     /// By kind: for each fault, how long after the heal of its round every group had taken a write.
     lives: BTreeMap<Kind, Vec<Duration>>,
-    /// Of every round.
+    /// The recovery time of each round.
     rounds: Vec<Duration>,
 }
 
@@ -23,16 +23,16 @@ pub(crate) struct Tally {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     kinds: BTreeMap<Kind, ChangeRow>,
-    /// What was not done when it was asked for, by the reason: refused for now, or not answered.
+    /// The number of retries of changes, by reason.
     put_off: BTreeMap<String, usize>,
 }
 
-/// A run.
+/// The report of a run.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) ok: bool,
     pub(crate) seed: u64,
-    /// What was checked out.
+    /// The checked-out commit.
     pub(crate) commit: String,
     pub(crate) nodes: usize,
     pub(crate) seconds: f64,
@@ -44,12 +44,12 @@ pub(crate) struct Report {
     pub(crate) changes: usize,
     change_kinds: Vec<ChangeRow>,
     put_off: BTreeMap<String, usize>,
-    /// After how long every group took writes again, by rounds, in seconds.
+    /// The median time from a heal until every group accepted writes, in seconds.
     pub(crate) live_median_s: f64,
     pub(crate) live_max_s: f64,
-    /// What was promised of it.
+    /// The limit on the recovery time, in seconds.
     pub(crate) live_within_s: u64,
-    /// Rounds after which it took longer.
+    /// The number of rounds whose recovery exceeded the limit.
     pub(crate) late: usize,
     #[serde(flatten)]
     told: Told,
@@ -80,13 +80,13 @@ struct ChangeRow {
     durations: Vec<Duration>,
 }
 
-/// What a report is made of, beside the tally.
+/// The inputs of a report, apart from the fault tally.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     pub(crate) seed: u64,
     pub(crate) commit: String,
     pub(crate) nodes: usize,
-    /// What is promised: every group with a healthy majority takes writes so soon after the last fault.
+    /// The time after a heal within which every group with a healthy majority must accept writes.
     pub(crate) live_max: Duration,
     pub(crate) lasted: Duration,
     pub(crate) stood_still: Duration,
@@ -97,12 +97,12 @@ pub(crate) struct Facts {
 }
 
 impl Changes {
-    /// One is asked for.
+    /// Counts a requested change.
     pub(crate) fn asked(&mut self, kind: Kind) {
         self.row(kind).asked += 1;
     }
 
-    /// One has come to its end.
+    /// Records a completed change and its duration.
     pub(crate) fn done(&mut self, kind: Kind, took: Duration) {
         let row = self.row(kind);
         row.durations.push(took);
@@ -110,12 +110,12 @@ impl Changes {
         (row.done_median_s, row.done_max_s) = (median(&row.durations), longest(&row.durations));
     }
 
-    /// One will not be.
+    /// Records a permanently rejected change.
     pub(crate) fn refused(&mut self, kind: Kind, reason: &str) {
         self.row(kind).refused.push(reason.to_owned());
     }
 
-    /// One is to be asked for again.
+    /// Counts a retry of a change.
     pub(crate) fn put_off(&mut self, reason: &str) {
         *self.put_off.entry(reason.to_owned()).or_default() += 1;
     }
@@ -134,7 +134,7 @@ impl Tally {
         }
     }
 
-    /// Faults up to now.
+    /// Returns the number of faults so far.
     pub(crate) fn faults(&self) -> usize {
         self.lives.values().map(Vec::len).sum()
     }
@@ -169,12 +169,8 @@ impl Tally {
 
 impl Row {
     fn of(kind: Kind, lives: &[Duration]) -> Self {
-        Self {
-            kind: kind.name(),
-            count: lives.len(),
-            live_median_s: median(lives),
-            live_max_s: longest(lives),
-        }
+        let (live_median_s, live_max_s) = (median(lives), longest(lives));
+        Self { kind: kind.name(), count: lives.len(), live_median_s, live_max_s }
     }
 }
 
@@ -197,20 +193,15 @@ impl Report {
         writeln!(f, "\n{change:<16} {:>6} {done:>6} {:>12} {:>10}", "asked", "after", "at most")?;
         for row in &self.change_kinds {
             let ChangeRow { kind, asked, done, refused, done_median_s, done_max_s, .. } = row;
-            write!(
-                f,
-                "{kind:<16} {asked:>6} {done:>6} {done_median_s:>10.2} s {done_max_s:>8.2} s"
-            )?;
+            write!(f, "{kind:<16} {asked:>6} {done:>6} ")?;
+            write!(f, "{done_median_s:>10.2} s {done_max_s:>8.2} s")?;
             let refused = refused.join(", ");
             writeln!(f, "{}{refused}", if refused.is_empty() { "" } else { "  not done: " })?;
         }
         let again: Vec<_> =
             self.put_off.iter().map(|(why, count)| format!("{why} {count}")).collect();
-        writeln!(
-            f,
-            "asked again: {}",
-            if again.is_empty() { "never".into() } else { again.join(", ") }
-        )
+        let again = if again.is_empty() { "never".into() } else { again.join(", ") };
+        writeln!(f, "asked again: {again}")
     }
 }
 
@@ -226,10 +217,8 @@ impl fmt::Display for Report {
         row("all", self.faults, self.live_median_s, self.live_max_s)?;
         self.write_changes(f)?;
         let Self { nodes, rounds, seconds, stood_still_s, late, seed, commit, .. } = self;
-        write!(
-            f,
-            "\n{nodes} nodes, commit {commit}, seed {seed}: {rounds} rounds in {seconds:.0} s"
-        )?;
+        write!(f, "\n{nodes} nodes, commit {commit}, seed {seed}: ")?;
+        write!(f, "{rounds} rounds in {seconds:.0} s")?;
         if *stood_still_s > 0.0 {
             write!(f, ", beside {stood_still_s:.0} s in which the machine stood still")?;
         }

@@ -1,4 +1,4 @@
-//! A run from the first network to the verdict.
+//! Performs a whole run, from setting up the cluster to the final checks.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,35 +19,35 @@ use crate::trouble::{Result, Trouble, at};
 use crate::verdict::{check_history, check_transactions, compare_replicas};
 use crate::workers::Workers;
 
-/// What a run is to be.
+/// The options of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) shape: Shape,
     pub(crate) seed: u64,
-    /// What was checked out when the run began.
+    /// The commit that was checked out when the run began.
     pub(crate) commit: String,
-    /// No new round begins after this.
+    /// The time after which no new round starts.
     pub(crate) duration: Duration,
-    /// Nor after so many faults.
+    /// The number of faults after which no new round starts.
     pub(crate) faults_max: usize,
     /// Commands a second.
     pub(crate) rate: u64,
     /// Whether Redis clients flush databases too.
     pub(crate) flushes: bool,
-    /// Every group must take writes so soon after the last fault.
+    /// The time after a heal within which every group must accept writes.
     pub(crate) live_max: Duration,
-    /// Where images and logs lie meanwhile.
+    /// The directory for disk images and logs during the run.
     pub(crate) room: PathBuf,
     /// Where logs and history of a run that fails are kept, or of any if `keep` says so.
     pub(crate) evidence: PathBuf,
     pub(crate) keep: bool,
 }
 
-/// Runs.
+/// Performs a run, and returns its report.
 ///
 /// # Errors
-/// If it cannot be done, or a promise was broken so that it could not go on; broken promises found at the
-/// end are in the report.
+/// If the setup fails, or a violation stops the run early. Violations that the final checks find are in the
+/// report instead.
 pub(crate) fn run(options: &Options) -> Result<Report> {
     for line in clean(&options.room)? {
         eprintln!("left by a former run: {line}");
@@ -121,7 +121,7 @@ impl Run<'_> {
         }))
     }
 
-    /// Rounds of faults until the time or their number is over; how long that took.
+    /// Injects rounds of faults up to the time or fault limit, and returns the elapsed time.
     fn storm(
         &self,
         cluster: &mut Cluster,
@@ -159,14 +159,14 @@ impl Run<'_> {
     }
 }
 
-/// Which commit is checked out here, where that can be said.
+/// Returns the checked-out commit, or `unknown`.
 pub(crate) fn commit() -> String {
     let output = Command::new("git").args(["describe", "--always", "--dirty"]).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     text.ok().filter(|text| !text.is_empty()).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Keeps what explains a failure.
+/// Copies the nodes' logs and the history to the evidence directory.
 fn keep(options: &Options, room: &Path) -> Result<()> {
     let evidence = &options.evidence;
     std::fs::create_dir_all(evidence).map_err(at("create", evidence))?;
@@ -183,7 +183,7 @@ fn keep(options: &Options, room: &Path) -> Result<()> {
 
 const HISTORY: &str = "history";
 
-/// All kinds but some.
+/// Returns the kinds in `only`, or all if that is empty, except those in `without`.
 pub(crate) fn kinds(only: &[Kind], without: &[Kind]) -> Vec<Kind> {
     let wanted = |kind: &Kind| only.is_empty() || only.contains(kind);
     Kind::all().filter(wanted).filter(|kind| !without.contains(kind)).collect()

@@ -1,9 +1,8 @@
-//! Which faults come together, and when: from one seed.
+//! Generates the schedule of faults from a seed.
 //!
-//! Kinds are drawn from a deck that is shuffled when it is used up, so that none is forgotten. A round takes
-//! up to three of those that may come together: nobody kills what another stops, no wire or disk is made bad
-//! twice. What does not fit waits for the next round. Changes of the shard map have a deck of their own: they
-//! begin while the faults do, and take as long as they take.
+//! Kinds are drawn from a deck that is reshuffled when empty, so that every kind occurs. A round takes up to
+//! three compatible kinds: no process, link or disk gets two faults. An incompatible kind waits for the next
+//! round. Shard map changes have their own deck. They start among the faults, and may outlast the round.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,30 +24,30 @@ pub(crate) struct Fault {
     pub(crate) action: Action,
 }
 
-/// What is done; nodes by position.
+/// A concrete fault. Nodes are given by position.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     Kill(Vec<usize>),
     Terminate(usize),
     Pause(Vec<usize>),
-    /// Nothing goes through.
+    /// Partitions the network.
     Cut(Cut),
-    /// Nothing goes through every other moment.
+    /// Applies and lifts a partition repeatedly.
     Flap(Cut),
     Wire(usize, Quality),
     Fill(Vec<usize>),
     Wipe(usize),
-    /// So many requests a second.
+    /// Limits a node's disk to this many requests per second.
     Slow(usize, u32),
-    /// So many seconds.
+    /// Shifts a node's wall clock by this many seconds.
     Jump(usize, i64),
-    /// Percent of the right speed.
+    /// Runs a node's clocks at this percentage of the correct rate.
     Rate(usize, u32),
     Transfer {
         group: u32,
         to: usize,
     },
-    /// Other voters.
+    /// Changes a group's voters.
     Change {
         group: u32,
         voters: Vec<u64>,
@@ -60,23 +59,23 @@ pub(crate) enum Action {
 pub(crate) struct Change {
     pub(crate) kind: Kind,
     pub(crate) wish: Wish,
-    /// It is asked for after so many of the round's faults.
+    /// The number of the round's faults that are injected before this change starts.
     pub(crate) after: usize,
 }
 
 /// Faults that overlap.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
-    /// In the order in which they begin.
+    /// The faults, in the order of injection.
     pub(crate) faults: Vec<Fault>,
     pub(crate) changes: Vec<Change>,
-    /// Between one and the next.
+    /// The pause after each fault is injected.
     pub(crate) gap: Duration,
-    /// From the last one to the first heal.
+    /// The time from the last injection until healing starts.
     pub(crate) hold: Duration,
 }
 
-/// Nodes that something happens to already in this round.
+/// The nodes that already have a fault in this round, by resource.
 #[derive(Debug, Default)]
 struct Busy {
     processes: BTreeSet<usize>,
@@ -89,15 +88,15 @@ struct Busy {
 pub(crate) struct Known {
     /// The nodes that faults may hit, by position, ascending.
     pub(crate) nodes: Vec<usize>,
-    /// Those of them that hold replicas and are to go on doing so.
+    /// The nodes that hold replicas and are not being drained.
     pub(crate) hosts: Vec<usize>,
-    /// Those of them that have all that the map gives them, certain of it: a disk that fills before a
-    /// replica has come is noticed by nobody.
+    /// The hosts that have all their assigned replicas, without possible data loss. A disk that fills before
+    /// its replica arrives would go unnoticed.
     pub(crate) settled: Vec<usize>,
-    /// With how many the cluster began.
+    /// The initial number of nodes.
     pub(crate) nodes_at_first: usize,
     pub(crate) map: Map,
-    /// Changes of these kinds are under way.
+    /// The kinds of changes that are in progress.
     pub(crate) busy: BTreeSet<Kind>,
 }
 
@@ -105,11 +104,11 @@ pub(crate) struct Known {
 #[derive(Debug)]
 struct Deck {
     kinds: Vec<Kind>,
-    /// What is left of it; the next one is the last.
+    /// The kinds not drawn yet, with the next one last.
     left: Vec<Kind>,
 }
 
-/// What comes next.
+/// A seeded generator of rounds.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     random: Rng,
@@ -121,7 +120,7 @@ impl Schedule {
     /// A schedule of these kinds.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `kinds` is empty.
     pub(crate) fn new(seed: u64, kinds: Vec<Kind>) -> Self {
         assert!(!kinds.is_empty(), "a schedule of nothing");
         let (changes, faults) = kinds.into_iter().partition(|kind: &Kind| kind.is_change());
@@ -138,7 +137,7 @@ impl Schedule {
         Round { faults, changes, gap, hold: millis(&mut self.random, 500..3_000) }
     }
 
-    /// At least one, if there are any.
+    /// Chooses the faults of a round: at least one, if any is possible.
     fn next_faults(&mut self, known: &Known) -> Vec<Fault> {
         let count = self.random.usize(1..=TOGETHER_MAX);
         let mut faults: Vec<Fault> = Vec::new();
@@ -154,7 +153,7 @@ impl Schedule {
             }
         }
         self.faults.left.extend(waiting.into_iter().rev());
-        // What is asked of nodes, or noticed by them, comes before they cannot answer.
+        // Faults that need responsive nodes come before those that make nodes unresponsive.
         faults.sort_by_key(|fault| fault.action.rank());
         faults
     }
@@ -180,7 +179,7 @@ impl Schedule {
         changes
     }
 
-    /// What to do, unless nodes that it needs are `busy`.
+    /// Chooses a concrete fault of `kind`, or `None` if the nodes that it needs are `busy`.
     fn choose(&mut self, kind: Kind, known: &Known, busy: &mut Busy) -> Option<Action> {
         let Known { nodes, settled, .. } = known;
         let (all, majority) = (nodes.len(), nodes.len() / 2 + 1);
@@ -225,7 +224,7 @@ impl Schedule {
         Some(action)
     }
 
-    /// So many of these nodes that nothing else happens to.
+    /// Picks `count` nodes that are not in `busy`, and adds them to it.
     fn take(
         &mut self,
         count: usize,
@@ -254,7 +253,7 @@ impl Schedule {
         Quality { delay: Duration::ZERO, jitter, lost_percent, doubled_percent }
     }
 
-    /// From a second to a day, either way.
+    /// Returns a clock offset in seconds, from a second to a day in either direction.
     fn jump(&mut self) -> i64 {
         let seconds = *self.random.choice(&[1, 10, 3_600, 86_400]).expect("some");
         if self.random.bool() { seconds } else { -seconds }
@@ -265,7 +264,7 @@ impl Schedule {
         Some((group.group, group.members.clone()))
     }
 
-    /// One voter less, and another instead where there is one.
+    /// Chooses a membership change that removes a voter, and adds another if a spare node exists.
     fn change(&mut self, known: &Known) -> Option<Action> {
         let (group, home) = self.group(known)?;
         let mut voters = home.clone();
@@ -278,18 +277,14 @@ impl Schedule {
     }
 }
 
-/// Whether a node would have nothing to write any more whose disk is to be full.
+/// Returns whether `wish` drains a node whose disk is to be filled, so that it would have nothing to write.
 fn contradicts(wish: Wish, faults: &[Fault]) -> bool {
-    let fills = |node| {
-        faults
-            .iter()
-            .any(|fault| matches!(&fault.action, Action::Fill(nodes) if nodes.contains(node)))
-    };
-    matches!(&wish, Wish::DrainNode(node) if fills(node))
+    let Wish::DrainNode(node) = wish else { return false };
+    faults.iter().any(|it| matches!(&it.action, Action::Fill(nodes) if nodes.contains(&node)))
 }
 
 impl Deck {
-    /// The next kind, if there are any but those that wait already.
+    /// Draws the next kind. A reshuffled deck omits the kinds in `waiting`.
     fn draw(&mut self, random: &mut Rng, waiting: &[Kind]) -> Option<Kind> {
         if self.left.is_empty() {
             self.left.extend(self.kinds.iter().filter(|kind| !waiting.contains(kind)));
@@ -305,7 +300,7 @@ const TOGETHER_MAX: usize = 3;
 /// Changes that begin in one round, at most.
 const CHANGES_MAX: usize = 2;
 
-/// Kinds that did not fit, before a round goes without them.
+/// The number of incompatible draws after which a round stops drawing.
 const WAITING_MAX: usize = 4;
 
 fn position(node: u64) -> usize {
@@ -375,7 +370,7 @@ mod tests {
             let mut faults: BTreeMap<Kind, usize> = BTreeMap::new();
             let mut changes = faults.clone();
             for number in 0..200 {
-                // Now there is one more than at first, now there is not.
+                // Every second round, the cluster appears to have grown since its start.
                 known.nodes_at_first = if number % 2 == 0 { 3 } else { nodes };
                 let round = schedule.next_round(&known);
                 for fault in round.faults {
@@ -404,8 +399,7 @@ mod tests {
         let (mut schedule, known) = (schedule(2), known(4));
         for _ in 0..500 {
             let round = schedule.next_round(&known);
-            let faults = round.faults.iter().map(|fault| fault.kind);
-            let kinds: Vec<_> = faults.clone().collect();
+            let kinds: Vec<_> = round.faults.iter().map(|fault| fault.kind).collect();
             let has = |kind| kinds.contains(&kind);
             assert!(!kinds.is_empty() && kinds.len() <= TOGETHER_MAX);
             assert!(round.changes.iter().all(|change| change.after <= kinds.len()));

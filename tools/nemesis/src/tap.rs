@@ -1,4 +1,4 @@
-//! A TAP device: what the kernel sends on it is read here, what is written here the kernel receives.
+//! Creates TAP devices, through which this program exchanges Ethernet frames with the kernel.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +10,7 @@ use rustix::ioctl::{self, Setter, opcode};
 
 use crate::trouble::{Result, at};
 
-/// Where such devices come from.
+/// The device file that creates TAP devices.
 pub(crate) const TUN: &str = "/dev/net/tun";
 
 /// `struct ifreq` of `if.h`, as far as TUNSETIFF reads it.

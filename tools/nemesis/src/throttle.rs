@@ -1,6 +1,6 @@
-//! Slow disks: the kernel lets a process do only so many requests a second to a device (blkio).
+//! Slows disks by limiting a process's I/O requests per second with the cgroup block I/O controller.
 //!
-//! Both generations of control groups do it; which one has the controller is the machine's choice.
+//! Both cgroup v1 and v2 are supported, whichever has the controller on this machine.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::trouble::{Result, Trouble, at};
 #[derive(Debug)]
 pub(crate) struct Throttles {
     generation: Generation,
-    /// In whose folder they are made.
+    /// The directory in which the control groups are created.
     root: PathBuf,
     prefix: String,
     groups: BTreeMap<usize, PathBuf>,
@@ -19,15 +19,15 @@ pub(crate) struct Throttles {
 
 #[derive(Clone, Copy, Debug)]
 enum Generation {
-    /// A hierarchy of the controller's own.
+    /// Version 1, with a separate hierarchy for the controller.
     One,
-    /// The one hierarchy.
+    /// Version 2, with the unified hierarchy.
     Two,
 }
 
-/// Where the first generation's controller is mounted.
+/// The mount point of the cgroup v1 blkio controller.
 pub(crate) const ONE: &str = "/sys/fs/cgroup/blkio";
-/// Where the second generation is.
+/// The mount point of cgroup v2.
 pub(crate) const TWO: &str = "/sys/fs/cgroup";
 
 impl Throttles {
@@ -51,15 +51,15 @@ impl Throttles {
         Ok(())
     }
 
-    /// Process `pid` runs node `position` from now on.
+    /// Moves process `pid` into the control group of node `position`.
     ///
     /// # Errors
-    /// If it is gone.
+    /// If the process has exited.
     pub(crate) fn take_in(&self, position: usize, pid: u32) -> Result<()> {
         write(&self.groups[&position].join("cgroup.procs"), &pid.to_string())
     }
 
-    /// Lets node `position` do so many requests to `device` in a second; `None`: as many as it can.
+    /// Limits node `position` to `requests` per second on `device`. `None` removes the limit.
     ///
     /// # Errors
     /// If the kernel refuses.

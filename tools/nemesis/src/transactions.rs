@@ -18,27 +18,27 @@ use crate::trouble::{Result, Trouble, at};
 
 const CLIENTS: i64 = 6;
 
-/// Lists in use at a time. They are replaced so often, so that none grows long.
+/// The number of lists in use. They are replaced after each `GENERATION`, so that none grows long.
 const LISTS: u64 = 12;
 const GENERATION: Micros = Micros::from_secs(4);
 
 /// The mean pause of a client. A longer one follows a failure.
 const PAUSE: Duration = Duration::from_millis(60);
 
-/// The last reads may take so long.
+/// The timeout for the final reads.
 pub(crate) const FINAL_MAX: Micros = Micros::from_secs(120);
 
-/// Its arguments are pairs of a list and what to append to it, or nothing to read it.
+/// A script that takes pairs of a list and a value to append. An empty value reads the list.
 const SCRIPT: &str = "local replies = {}
     for at = 1, #ARGV, 2 do
         replies[#replies + 1] = ARGV[at + 1] == '' and redis.call('LRANGE', ARGV[at], 0, -1) or redis.call('RPUSH', ARGV[at], ARGV[at + 1])
     end
     return replies";
 
-/// Errors that are said only of what did not and will not happen.
+/// The error codes which guarantee that a command was not and will not be executed.
 const REFUSALS: [&str; 6] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "EXECABORT", "OOM", "MISCONF"];
 
-/// The clients' threads. Each is told where the nodes are, and ends when nobody can tell it any more.
+/// The client threads. Each receives node addresses over a channel, and exits when that closes.
 #[derive(Debug)]
 pub(crate) struct Transactions {
     clock: Clock,
@@ -68,7 +68,7 @@ enum Form {
 }
 
 impl Transactions {
-    /// Starts them in the calling thread's network.
+    /// Starts the clients in the calling thread's network namespace.
     ///
     /// # Errors
     /// If a thread cannot be started.
@@ -85,19 +85,19 @@ impl Transactions {
         Ok(Self { clock, threads: (0..CLIENTS).map(start).collect::<Result<_, Trouble>>()? })
     }
 
-    /// What the generations of its lists go by.
+    /// Returns the clock that determines the current generation of lists.
     pub(crate) const fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// The nodes are now there.
+    /// Sends the nodes' current Redis addresses to all clients.
     pub(crate) fn tell(&self, doors: &[SocketAddr]) {
         for (sender, _) in &self.threads {
             sender.send(doors.to_vec()).expect("a client runs until it is told to end");
         }
     }
 
-    /// Ends them, and reads every list once more: what was acknowledged is there, and no slot is left held.
+    /// Stops the clients, and reads every list again to reveal lost writes and slots that are still locked.
     ///
     /// # Errors
     /// If a list cannot be read.
@@ -110,7 +110,7 @@ impl Transactions {
             let reads: Vec<_> = (0..LISTS).map(|list| (key(generation, list), None)).collect();
             while !reader.perform(Form::Multi, &reads) {
                 if self.clock.now() > until {
-                    return Err(Trouble::broken(format!(
+                    return Err(Trouble::Broken(format!(
                         "these cannot be read in the end: {reads:?}"
                     )));
                 }
@@ -118,7 +118,7 @@ impl Transactions {
         }
         let mut history = History::default();
         for transaction in clients.into_iter().flat_map(|client| client.history) {
-            history.push(transaction).map_err(|error| Trouble::broken(error.cause))?;
+            history.push(transaction).map_err(|error| Trouble::Broken(error.cause))?;
         }
         Ok(history)
     }
@@ -132,10 +132,8 @@ impl Client {
                 Ok(doors) => self.doors = doors,
                 Err(RecvTimeoutError::Disconnected) => return self,
                 Err(RecvTimeoutError::Timeout) => {
-                    let form = self
-                        .random
-                        .choice([Form::Multi, Form::Script, Form::Pipeline])
-                        .expect("there are some");
+                    let forms = [Form::Multi, Form::Script, Form::Pipeline];
+                    let form = self.random.choice(forms).expect("there are some");
                     let accesses: Vec<_> =
                         (0..self.random.usize(2..=6)).map(|_| self.choose()).collect();
                     let pauses = if self.perform(form, &accesses) { 2.0 } else { 8.0 };
@@ -151,14 +149,11 @@ impl Client {
         (key(generation_at(self.clock), self.random.u64(..LISTS)), value)
     }
 
-    /// Sends them, records what is told, and returns whether all have succeeded.
+    /// Sends `accesses`, records their results, and returns whether all succeeded.
     fn perform(&mut self, form: Form, accesses: &[Access]) -> bool {
         let door = self.doors[self.random.usize(..self.doors.len())];
-        let Some(mut connection) =
-            self.connection.take().or_else(|| Connection::try_connect(door).ok())
-        else {
-            return false;
-        };
+        let connection = self.connection.take().or_else(|| Connection::try_connect(door).ok());
+        let Some(mut connection) = connection else { return false };
         let start = self.micros();
         let replies = exchange(&mut connection, form, accesses).unwrap_or_default();
         let (time, first) = (start..=self.micros(), self.history.len());
@@ -173,7 +168,7 @@ impl Client {
             self.history.push(Transaction::new(self.number, time.clone(), outcome, operations));
         }
         let is_ok = self.history[first..].iter().all(|it| it.outcome == Outcome::Ok);
-        // Now and then it goes to another node, so that those of one list meet in all ways.
+        // The client occasionally changes nodes, so that a list is accessed through all combinations of nodes.
         self.connection = Some(connection).filter(|_| is_ok && self.random.u8(..50) > 0);
         is_ok
     }
@@ -201,12 +196,9 @@ fn exchange(
             let pair = |(key, value): &Access| {
                 [key.clone(), value.map(|it| it.to_string()).unwrap_or_default()]
             };
-            vec![
-                words(&["EVAL", SCRIPT, "0"])
-                    .into_iter()
-                    .chain(accesses.iter().flat_map(pair))
-                    .collect(),
-            ]
+            let mut command = words(&["EVAL", SCRIPT, "0"]);
+            command.extend(accesses.iter().flat_map(pair));
+            vec![command]
         }
     };
     // Behind a `MULTI` that is refused, the commands would run one by one.
@@ -221,11 +213,10 @@ fn exchange(
     Ok(if matches!(form, Form::Multi) { replies.split_off(accesses.len()) } else { replies })
 }
 
-/// What these results say of one transaction.
+/// Derives a transaction's outcome and operations from its replies.
 fn judge(accesses: &[Access], results: &[Reply]) -> (Outcome, Vec<Operation>) {
-    let outcome = if results.len() == accesses.len()
-        && !results.iter().any(|it| matches!(it, Reply::Error(_)))
-    {
+    let has_error = results.iter().any(|it| matches!(it, Reply::Error(_)));
+    let outcome = if results.len() == accesses.len() && !has_error {
         Outcome::Ok
     } else if !results.is_empty() && results.iter().all(is_refusal) {
         Outcome::Failed

@@ -1,4 +1,4 @@
-//! Why a run ends before its time.
+//! The errors that end a run early.
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use sunstar_disks::DiskError;
 
 pub(crate) type Result<T, E = Trouble> = std::result::Result<T, E>;
 
-/// Why a run ends before its time.
+/// An error that ends a run early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
     /// An operation on a disk, a network, a file or a program failed.
@@ -21,24 +21,19 @@ pub(crate) enum Trouble {
         /// What is missing.
         why: String,
     },
-    /// A promise was broken.
+    /// The cluster violated a guarantee.
     #[error("BROKEN: {0}")]
     Broken(String),
     /// Ctrl-C.
     #[error("interrupted")]
     Interrupted,
-    /// What was typed cannot be done.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
 }
 
 impl Trouble {
-    /// Says that a promise was broken.
-    pub(crate) fn broken(what: impl Into<String>) -> Self {
-        Self::Broken(what.into())
-    }
-
-    /// What the program exits with: 1 for a broken promise, as for one that is in the report.
+    /// Returns the exit code. A violation gives 1, like a failed check in the report.
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Broken(_) => 1,
@@ -47,7 +42,7 @@ impl Trouble {
         }
     }
 
-    /// Adds what was said last to a broken promise.
+    /// Appends the last `ctl` output to the message of a violation.
     pub(crate) fn with(self, said: &str) -> Self {
         match self {
             Self::Broken(what) => Self::Broken(format!("{what}: {}", said.trim())),
@@ -56,7 +51,7 @@ impl Trouble {
     }
 }
 
-/// Names the file or program that the system refuses.
+/// Returns a function that adds the attempted action and its path to an I/O error.
 pub(crate) fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Trouble {
     move |source| sunstar_disks::at(action, path)(source).into()
 }

@@ -1,4 +1,4 @@
-//! Whether all that was promised was kept.
+//! The final checks of a run: its histories, and the states of all replicas.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,11 +18,11 @@ use crate::owners::{Epochs, check_owners};
 use crate::pace::Pace;
 use crate::trouble::{Result, Trouble, at};
 
-/// What one check of the history found.
+/// The result of one check of the history.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
     check: &'static str,
-    /// Whether it came to its end and found nothing.
+    /// Whether the check finished and found no violation.
     pub(crate) ok: bool,
     answers: u64,
     undecided: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    /// Of a check that counts what was right, of which `claim` is said. It fails if it had nothing to judge.
+    /// Builds the result of a check that counts the operations for which `claim` holds. A count of zero fails.
     pub(crate) fn counted(check: &'static str, found: Result<u64, String>, claim: &str) -> Self {
         let (answers, text) = match found {
             Ok(0) => (0, format!("{check}: none succeeded, so nothing was checked")),
@@ -51,7 +51,7 @@ impl Checked {
 pub(crate) fn check_history(path: &Path, epochs: &Epochs, pace: &Pace) -> Result<Vec<Checked>> {
     let file = BufReader::new(File::open(path).map_err(at("open", path))?);
     let history = History::read(file);
-    let history = history.map_err(|error| Trouble::broken(format!("the history: {error}")))?;
+    let history = history.map_err(|error| Trouble::Broken(format!("the history: {error}")))?;
     let keys = RecordsByKey::from_records(&history.records);
     let check = |check: &CheckFn| {
         let start = pace.now();
@@ -90,7 +90,7 @@ pub(crate) fn check_transactions(history: &sunstar_serial::History, pace: &Pace)
     };
     Checked {
         check: "transactions",
-        // The last reads succeed in any case, and are far fewer.
+        // The final reads always succeed, but are far too few to reach this threshold alone.
         ok: matches!(verdict, Verdict::Serializable { .. })
             && summary.ok > summary.transactions / 20,
         answers: summary.ok as u64,
@@ -100,12 +100,12 @@ pub(crate) fn check_transactions(history: &sunstar_serial::History, pace: &Pace)
     }
 }
 
-/// Waits until each group is where `map` says, on these nodes alone, and all its replicas have applied the
-/// same; demands equal states of them, and that they serve the slots that `map` gives the group, no others.
-/// There must be no load, and no change under way; how many replicas were compared.
+/// Waits until each group is on exactly the nodes that `map` names, with equal applied indices. Then checks
+/// that its replicas have equal states and serve the assigned slots. Returns the number of replicas. No load
+/// or change may be in progress.
 ///
 /// # Errors
-/// If they differ, or do not get as far in time.
+/// If replicas differ, or do not converge in time.
 pub(crate) fn compare_replicas(cluster: &mut Cluster, map: &Map, pace: &Pace) -> Result<usize> {
     let positions = cluster.positions();
     let mut last = String::new();
@@ -118,11 +118,11 @@ pub(crate) fn compare_replicas(cluster: &mut Cluster, map: &Map, pace: &Pace) ->
     compared.map_err(|trouble| trouble.with(&last))
 }
 
-/// `None`: not yet.
+/// Returns the number of equal replicas, or `None` if they have not converged yet.
 fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>> {
     let divergences: u64 = answers.iter().map(NodeAnswer::divergences).sum();
     if divergences > 0 {
-        return Err(Trouble::broken(format!("replicas differed from their majority: {answers:?}")));
+        return Err(Trouble::Broken(format!("replicas differed from their majority: {answers:?}")));
     }
     let found = replicas(answers);
     let wanted = map.all_groups().map(|info| info.group);
@@ -147,12 +147,12 @@ fn compare(answers: &[NodeAnswer], map: &Map) -> Result<Option<usize>> {
         let views = &found[&info.group];
         let first = views.values().next().expect("looked at above");
         if views.values().any(|view| view.state_hash != first.state_hash) {
-            return Err(Trouble::broken(format!("equal places, different states: {views:?}")));
+            return Err(Trouble::Broken(format!("equal places, different states: {views:?}")));
         }
         if views.values().any(|view| view.slots != info.slot_count) {
             let (group, count) = (info.group, info.slot_count);
             let text = format!("g{group} is to serve {count} slots, nothing moves: {views:?}");
-            return Err(Trouble::broken(text));
+            return Err(Trouble::Broken(text));
         }
     }
     Ok(Some(found.values().map(BTreeMap::len).sum()))
@@ -188,7 +188,7 @@ mod tests {
         compare(&answers, &map(4, &[(1, &[1, 2, 3], &[(0, 16_383)])]))
     }
 
-    /// The same, with one field of the last node's replica of `group` otherwise.
+    /// Returns the verdict after changing one field of the last node's replica of `group`.
     fn with(group: usize, field: &str, value: Value) -> Result<Option<usize>> {
         let mut answers = healthy();
         answers[2]["status"]["cores"][0]["groups"][group][field] = value;
@@ -223,7 +223,7 @@ mod tests {
         for (field, value) in [("state_hash", json!("cd")), ("slots", json!(16_383))] {
             assert!(with(1, field, value).is_err(), "{field}");
         }
-        // Two groups, one slot: all else is as it should be.
+        // A slot that two groups serve is the only defect here.
         assert!(with(0, "slots", json!(1)).is_err());
         let mut diverged = healthy();
         diverged[0]["status"]["cores"][0]["divergences"] = json!(1);

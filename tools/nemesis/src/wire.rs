@@ -1,5 +1,5 @@
-//! A bad wire: frames between a node and the others are held, lost, doubled and overtaken, in user
-//! space, so that it needs neither `sch_netem` nor any other part that kernels leave out.
+//! A faulty link that delays, drops, duplicates and reorders a node's Ethernet frames. It runs in user space,
+//! so it needs no optional kernel module such as `sch_netem`.
 //!
 //! ```text
 //!   eth0 of n2 ══ n2 ──[ bridge w2 ]── a2 │ this thread │ b2 ──[ the hub's bridge ]── everybody else
@@ -26,12 +26,12 @@ use crate::pace::Pace;
 use crate::tap;
 use crate::trouble::{Result, at};
 
-/// How bad a wire is.
+/// The fault parameters of a link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quality {
     /// How long each frame takes, at least.
     pub(crate) delay: Duration,
-    /// How much longer it may take; frames overtake each other.
+    /// The maximum random extra delay, which reorders frames.
     pub(crate) jitter: Duration,
     /// Frames that are lost, in percent.
     pub(crate) lost_percent: u32,
@@ -98,25 +98,25 @@ impl Drop for Wire {
     }
 }
 
-/// The thread's own: frames on their way.
+/// The state of the thread that forwards frames.
 struct Relay {
     ends: [File; 2],
     quality: Quality,
     random: Rng,
     pace: Pace,
     stop: Arc<AtomicBool>,
-    /// Earliest first.
+    /// The delayed frames, earliest first.
     held: BinaryHeap<Reverse<Held>>,
-    /// The number of the next frame: of those due at once the older goes first.
+    /// The sequence number of the next frame, which orders frames with the same due time.
     next: u64,
 }
 
-/// A frame on its way.
+/// A delayed frame.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Held {
     due: Duration,
     number: u64,
-    /// To which end it goes.
+    /// The index of the destination TAP device.
     to: usize,
     frame: Vec<u8>,
 }
@@ -141,7 +141,7 @@ impl Relay {
         let nap = due.map_or(NAP_MAX, |due| due.saturating_sub(now).min(NAP_MAX));
         let nap = Timespec { tv_sec: 0, tv_nsec: nap.subsec_nanos().into() };
         let mut ends = self.ends.each_ref().map(|end| PollFd::new(end, PollFlags::IN));
-        // Interrupted or not: what is there is read.
+        // Errors are ignored, because the caller reads whatever is available anyway.
         let _ = poll(&mut ends, Some(&nap));
     }
 
@@ -153,7 +153,7 @@ impl Relay {
         for _ in 0..copies {
             let jitter = self.quality.jitter.mul_f64(self.random.f64());
             let due = self.pace.now() + self.quality.delay + jitter;
-            // A sender that finds no room waits and tries again, as on any slow line.
+            // A full queue drops the frame, and the sender retransmits as on any congested link.
             if self.held.len() < HELD_MAX {
                 let (number, frame) = (self.next, frame.to_vec());
                 self.held.push(Reverse(Held { due, number, to, frame }));
@@ -166,14 +166,14 @@ impl Relay {
         let now = self.pace.now();
         while self.held.peek().is_some_and(|Reverse(held)| held.due <= now) {
             let Some(Reverse(Held { to, frame, .. })) = self.held.pop() else { return };
-            // A device that is not up yet takes nothing: one more frame lost.
+            // A device that is not up yet rejects the write, which is just another lost frame.
             let _ = self.ends[to].write(&frame);
         }
     }
 }
 
-/// The largest frame: what the kernel had not yet cut into pieces would be smaller still.
+/// The size of the read buffer, which also holds a frame that the kernel has not segmented yet.
 const FRAME_MAX: usize = 64 << 10;
-/// Frames on their way at once.
+/// The maximum number of delayed frames.
 const HELD_MAX: usize = 20_000;
 const NAP_MAX: Duration = Duration::from_millis(20);

@@ -1,4 +1,4 @@
-//! What is wanted of the shard map: chosen by what is known of it, asked for by `governor`.
+//! Chooses shard map changes that suit the current map. `governor` requests them.
 
 use std::fmt;
 
@@ -12,46 +12,38 @@ use crate::schedule::Known;
 /// A change of the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// A run of slots, both ends included, goes to a group, whoever has them.
-    Move {
-        first: u16,
-        last: u16,
-        to: u32,
-    },
+    /// Moves an inclusive range of slots to a group, whichever groups own them.
+    Move { first: u16, last: u16, to: u32 },
     /// Half of a group's slots go to another.
-    MoveHalf {
-        of: u32,
-        to: u32,
-    },
+    MoveHalf { of: u32, to: u32 },
     /// All slots go to as few groups as possible.
     Gather,
     /// All groups get an even share.
     Spread,
-    /// A group that so many of its nodes lead at once.
-    JoinGroup {
-        lanes: u16,
-    },
+    /// Adds a group with `lanes` leaders.
+    JoinGroup { lanes: u16 },
     /// A group gives its slots away, and is listed no more.
     LeaveGroup(u32),
+    /// A new node joins the cluster.
     JoinNode,
-    /// A node, by position, is to hold nothing, and is removed then.
+    /// Drains and then removes the node at this position.
     DrainNode(usize),
 }
 
-/// Groups, at most.
+/// The maximum number of groups.
 const GROUPS_MAX: usize = 6;
 
-/// Groups that go on owning slots, at least.
+/// The minimum number of groups that keep owning slots.
 const SERVING_MIN: usize = 2;
 
-/// Leaders of a group with several: as many as it has replicas.
+/// The lanes of a multi-leader group: one per replica.
 const LANES: u16 = 3;
 
 /// Slots moved at once, at most, unless it is half of a group.
 const RUN_MAX: u16 = 4_096;
 
 impl Wish {
-    /// What to want of this kind, if it can be.
+    /// Chooses a change of `kind`, or `None` if none is possible.
     ///
     /// # Panics
     /// If the kind is a fault.

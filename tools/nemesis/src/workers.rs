@@ -29,19 +29,19 @@ use crate::verdict::Checked;
 
 const WORKERS: u64 = 4;
 
-/// From one common moment to the next, µs.
+/// The interval at which all workers start together (a beat), in µs.
 const BEAT_US: u64 = 100_000;
 
-/// Commands on jobs, or pipelines, that a worker then sends without a pause.
+/// The number of job commands or pipelines that a worker sends per beat.
 const BEAT_STEPS: usize = 6;
 
-/// A worker flushes at one of so many beats. A flush stops all groups, and for seconds if one of them is down.
+/// The mean number of beats per flush. A flush stops all groups, for seconds if one of them is down.
 const FLUSH_IN: u8 = 25;
 
 /// Keys that are set before each flush: enough for some in every group.
 const FLUSHED_KEYS: u64 = 40;
 
-/// The workers' threads. Each is told where the nodes are, and ends when nobody can tell it any more.
+/// The worker threads. Each receives node addresses over a channel, and exits when that closes.
 #[derive(Debug)]
 pub(crate) struct Workers {
     clock: Clock,
@@ -57,7 +57,7 @@ struct Worker {
     survivors: Option<Vec<i64>>,
 }
 
-/// A worker's way to the cluster.
+/// A worker's connection to the cluster.
 #[derive(Debug)]
 struct Link {
     worker: u64,
@@ -68,7 +68,7 @@ struct Link {
 }
 
 impl Workers {
-    /// Starts them in the calling thread's network. `clock`: that of the transactions.
+    /// Starts the workers in the calling thread's network namespace. `clock` is the transactions' clock.
     ///
     /// # Errors
     /// If a thread cannot be started.
@@ -91,14 +91,14 @@ impl Workers {
         Ok(Self { clock, threads: (0..WORKERS).map(start).collect::<Result<_, Trouble>>()? })
     }
 
-    /// The nodes are now there.
+    /// Sends the nodes' current Redis addresses to all workers.
     pub(crate) fn tell(&self, doors: &[SocketAddr]) {
         for (sender, _) in &self.threads {
             sender.send(doors.to_vec()).expect("a worker runs until it is told to end");
         }
     }
 
-    /// Ends them, reads what is left in the queues, and checks all that they were told.
+    /// Stops the workers, reads the remaining jobs, and checks all results.
     ///
     /// # Errors
     /// If a queue cannot be read.
@@ -114,7 +114,7 @@ impl Workers {
         let until = self.clock.now() + FINAL_MAX;
         while !all.jobs.maybe_read_rest(&mut all.link) {
             if self.clock.now() > until {
-                return Err(Trouble::broken("the queues cannot be read in the end".to_owned()));
+                return Err(Trouble::Broken("the queues cannot be read in the end".to_owned()));
             }
         }
         let mut checks = vec![
@@ -173,7 +173,7 @@ fn flush(link: &mut Link) -> Option<i64> {
 }
 
 impl Link {
-    /// A number above its earlier ones, which no other worker has.
+    /// Returns an increasing number that is unique among all workers.
     const fn next_serial(&mut self) -> u64 {
         self.serials += 1;
         self.serials * WORKERS + self.worker

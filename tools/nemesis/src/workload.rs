@@ -1,9 +1,8 @@
-//! What the clients ask: commands on keys that are soon left for others.
+//! Generates the native clients' commands, on a set of keys that changes regularly.
 //!
-//! The search for an order of a key's commands grows with their number, and faster with those of unknown
-//! outcome; so each key sees only some hundred. Three sorts of keys: registers, which see all commands but
-//! appends and increments; lists, to which unique tokens are appended; counters. The checkers of
-//! exactly-once know lists and counters by that.
+//! The cost of a linearizability search grows with a key's commands, especially those with unknown outcomes,
+//! so each key gets only about a hundred. Lists get appends of unique tokens, counters get increments, and
+//! registers get all other commands. The exactly-once checks recognise lists and counters by their commands.
 
 use fastrand::Rng;
 use sunstar_client::Command;
@@ -24,7 +23,7 @@ pub(crate) struct Workload {
 
 /// Keys in use at a time.
 const KEYS: u64 = 40;
-/// Commands before others are used.
+/// The number of commands after which the keys are replaced.
 const COMMANDS: usize = 4_000;
 
 /// What a key is for, by its number.
@@ -54,13 +53,13 @@ pub(crate) fn key(number: u64) -> Vec<u8> {
 }
 
 impl Workload {
-    /// Nothing was asked yet.
+    /// Creates a workload from a seed.
     pub(crate) fn new(seed: u64) -> Self {
         let last = vec![Vec::new(); usize::try_from(KEYS).expect("few")];
         Self { random: Rng::with_seed(seed), first: 0, given: 0, serial: 0, last }
     }
 
-    /// Keys that may have been used: from 0 to below this.
+    /// Returns the number of keys that may have been used, which are numbered from 0.
     pub(crate) const fn keys(&self) -> u64 {
         self.first + KEYS
     }

@@ -82,7 +82,7 @@ pub(crate) enum Output {
 }
 
 impl Arguments {
-    /// What runs leave out, or do instead of what their seeds choose.
+    /// Returns the options that restrict or override what a seed chooses.
     pub(crate) fn limits(&self) -> RunOptions {
         let limits = self.limits.clone().unwrap_or_default();
         RunOptions {
@@ -93,7 +93,7 @@ impl Arguments {
         }
     }
 
-    /// Runs at a time.
+    /// Returns the number of parallel runs.
     pub(crate) fn jobs(&self) -> usize {
         let cpus = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         self.jobs.map_or_else(cpus, NonZeroUsize::get)

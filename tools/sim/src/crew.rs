@@ -1,4 +1,4 @@
-//! The parent's side: workers, one for each job, that are replaced when they end.
+//! Manages the worker processes: one per job, replaced when it exits.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -11,7 +11,7 @@ use crate::worker::Order;
 
 /// A process that runs seeds.
 pub(crate) struct Worker {
-    /// The environment variable that makes it a process with a mistake, if it is one.
+    /// The environment variable and value that enable a planted bug, if any.
     mistake: Option<(&'static str, String)>,
     process: Option<Process>,
 }
@@ -27,13 +27,13 @@ impl Worker {
         Self { mistake: None, process: None }
     }
 
-    /// One that makes a mistake in all it does.
+    /// Creates a worker with a planted bug enabled in all its runs.
     #[cfg(feature = "planted-bugs")]
     pub(crate) const fn with_mistake(variable: &'static str, name: String) -> Self {
         Self { mistake: Some((variable, name)), process: None }
     }
 
-    /// What became of a run.
+    /// Runs one seed in the worker process, and returns its report.
     ///
     /// # Errors
     /// If no process can be started.
@@ -42,30 +42,20 @@ impl Worker {
             self.process = Some(Process::start(self.mistake.as_ref())?);
         }
         let process = self.process.as_mut().expect("started above");
-        let report = process.ask(order);
-        let report = report.unwrap_or_else(|| Report {
-            seed: order.seed,
-            failure: Some(ended()),
-            ..Report::default()
-        });
+        let died = || Report { seed: order.seed, failure: Some(ended()), ..Report::default() };
+        let report = process.ask(order).unwrap_or_else(died);
         if report.failure.is_some() {
-            // It may have panicked: the next run is another process's.
-            self.end();
+            // The process may have panicked, so the next run gets a new one.
+            self.process = None;
         }
         Ok(report)
     }
-
-    fn end(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            _ = process.child.kill();
-            _ = process.child.wait();
-        }
-    }
 }
 
-impl Drop for Worker {
+impl Drop for Process {
     fn drop(&mut self) {
-        self.end();
+        _ = self.child.kill();
+        _ = self.child.wait();
     }
 }
 
@@ -80,7 +70,7 @@ impl Process {
         Ok(Self { child, orders, reports })
     }
 
-    /// The report, unless the process ended without one.
+    /// Sends an order, and returns the report, or `None` if the process exits first.
     fn ask(&mut self, order: &Order) -> Option<Report> {
         let line = serde_json::to_string(order).expect("plain data");
         writeln!(self.orders, "{line}").ok()?;
@@ -99,8 +89,8 @@ fn ended() -> Failure {
     }
 }
 
-/// Runs seeds on `jobs` workers within limits, each twice if so asked, as long as `more` says, and tells
-/// `tell` of each.
+/// Runs seeds on `jobs` workers while `more` returns true, each twice if `twice` is set. Passes every report
+/// to `tell`.
 ///
 /// # Errors
 /// If workers cannot be started.

@@ -1,4 +1,4 @@
-//! `sunstar-sim`: simulated clusters under faults, seed by seed.
+//! `sunstar-sim` runs simulated clusters under faults, one per seed.
 
 mod arguments;
 mod crew;
@@ -29,19 +29,16 @@ fn main() -> ExitCode {
     if arguments.worker {
         return worker::work();
     }
-    match run(&arguments) {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("sunstar-sim: {error}");
-            ExitCode::from(2)
-        }
-    }
+    run(&arguments).unwrap_or_else(|error| {
+        eprintln!("sunstar-sim: {error}");
+        ExitCode::from(2)
+    })
 }
 
-fn run(arguments: &Arguments) -> Result<ExitCode, String> {
+fn run(arguments: &Arguments) -> io::Result<ExitCode> {
     #[cfg(feature = "planted-bugs")]
     if arguments.planted_bugs {
-        return planted::hunt(arguments).map_err(|error| error.to_string());
+        return planted::hunt(arguments);
     }
     if let Some(seed) = arguments.seed {
         return one(arguments, seed);
@@ -49,8 +46,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     let begun = now();
     let until = arguments.minutes.map(|minutes| begun + Duration::from_secs(60 * minutes));
     let seeds = seeds(arguments);
-    let summary = many(arguments, seeds, begun, &|| until.is_none_or(|until| now() < until));
-    let summary = summary.map_err(|error| error.to_string())?;
+    let summary = many(arguments, seeds, begun, &|| until.is_none_or(|until| now() < until))?;
     match arguments.output {
         Output::Text => println!("{summary}"),
         Output::Json => println!("{}", serde_json::to_string(&summary).expect("plain data")),
@@ -58,8 +54,8 @@ fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     Ok(if summary.failed > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// What the nodes log stands among the lines of the trace, which tell when and where it is: as `RUST_LOG` has it,
-/// else from `info` on.
+/// Prints the nodes' log between the trace lines, which give the time and the node. `RUST_LOG` sets the
+/// level; the default is `info`.
 fn show_log() {
     let wanted = EnvFilter::builder().with_default_directive(LevelFilter::INFO.into());
     let log = tracing_subscriber::fmt().with_env_filter(wanted.from_env_lossy());
@@ -71,13 +67,13 @@ fn seeds(arguments: &Arguments) -> Range<u64> {
     if let Some(seeds) = &arguments.seeds {
         return seeds.clone();
     }
-    // Milliseconds since 1970: another one each time, and short enough to type.
+    // The first seed is the Unix time in milliseconds, which is always new and short enough to type.
     let since = now_of_day().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let first = u64::try_from(since.as_millis()).unwrap_or_default();
     first..arguments.fresh.map_or(u64::MAX, |count| first + count)
 }
 
-/// Many seeds, on all workers.
+/// Runs a range of seeds on all workers.
 fn many(
     arguments: &Arguments,
     seeds: Range<u64>,
@@ -90,7 +86,7 @@ fn many(
     crew::run_all(seeds, arguments.jobs(), &limits, !arguments.once, more, &mut |report| {
         summary.add(&report);
         if report.failure.is_some() {
-            // Each kind of failure is made small once.
+            // Only the first failure of each kind is shrunk.
             let first = summary.failures.values().any(|seeds| seeds == &[report.seed]);
             explain(&report, &limits, first && !arguments.no_shrink);
         }
@@ -104,8 +100,8 @@ fn many(
     Ok(summary)
 }
 
-/// One seed, in this process if it is to be watched.
-fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
+/// Runs one seed, in this process if it is traced.
+fn one(arguments: &Arguments, seed: u64) -> io::Result<ExitCode> {
     let limits = arguments.limits();
     let report = if arguments.trace {
         show_log();
@@ -117,7 +113,7 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
         sim::run(seed, &limits, &mut RunMonitor { trace: true, on_update })
     } else {
         let order = Order { seed, limits: limits.clone(), twice: !arguments.once };
-        Worker::new().run(&order).map_err(|error| error.to_string())?
+        Worker::new().run(&order)?
     };
     match arguments.output {
         Output::Json => println!("{}", serde_json::to_string(&report).expect("plain data")),
@@ -144,7 +140,7 @@ fn explain(report: &Report, limits: &RunOptions, small: bool) {
         let begun = now();
         let smallest = shrink(report.clone(), ATTEMPTS_MAX, &mut |limits| {
             let order = Order { seed: *seed, limits: limits.clone(), twice: false };
-            // Without a worker there is no smaller run.
+            // If no worker can be started, the smaller run counts as passing.
             (now() - begun < SHRINKING_MAX).then(|| worker.run(&order).unwrap_or_default())
         });
         if let Some(failure) = &smallest.report.failure
@@ -163,13 +159,13 @@ fn explain(report: &Report, limits: &RunOptions, small: bool) {
     }
 }
 
-/// Runs that the search for a smaller one may take.
+/// The maximum number of runs for shrinking a failure.
 const ATTEMPTS_MAX: u32 = 60;
 
-/// For so long runs are begun in the search for a smaller one.
+/// The time after which shrinking starts no further run.
 const SHRINKING_MAX: Duration = Duration::from_mins(1);
 
-/// Between two lines of progress.
+/// The interval between progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
 
 #[expect(clippy::disallowed_methods, reason = "how long runs take, and when to stop")]

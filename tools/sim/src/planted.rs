@@ -1,7 +1,7 @@
-//! The hunt for mistakes made on purpose: each in processes of its own, seed after seed, until one fails.
+//! Checks that the simulator finds each planted bug, by running seeds until one fails.
 //!
-//! A process makes one mistake in all it does (`base::planted`). A seed that fails without one shows nothing, and
-//! is passed over.
+//! Each worker process enables one planted bug (`base::planted`). A seed that also fails without the bug
+//! proves nothing, and is skipped.
 
 use std::io;
 use std::process::ExitCode;
@@ -18,33 +18,33 @@ use crate::crew::Worker;
 use crate::now;
 use crate::worker::Order;
 
-/// So long a mistake may stay unfound.
+/// The time limit for finding a planted bug.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Or for so many seeds, where that takes longer: a slow or busy machine proves nothing.
+/// The minimum number of seeds to try regardless of time, because the machine may be slow or busy.
 const SEEDS: u64 = 250;
 
-/// The environment variable that chooses.
+/// The environment variable that selects a planted bug.
 const VARIABLE: &str = "SUNSTAR_MISTAKE";
 
-/// How the hunt for one of them went.
+/// The result of the search for one planted bug.
 #[derive(Clone, Debug, Serialize)]
 struct Hunt {
     mistake: String,
     seconds: f64,
-    /// Seeds run, the last of which found it, if one did.
+    /// The number of seeds run, including the one that found the bug.
     seeds: u64,
-    /// What was noticed.
+    /// The failure that revealed the bug.
     found: Option<String>,
-    /// Why nobody expects it to be found here.
+    /// The reason why the simulator is not expected to find the bug.
     elsewhere: Option<&'static str>,
 }
 
-/// Hunts all that were asked for.
+/// Searches for all selected planted bugs.
 pub(crate) fn hunt(arguments: &Arguments) -> io::Result<ExitCode> {
     let names = planted::names().into_iter();
     let wanted = names.filter(|name| name.contains(&arguments.bug));
-    // What the simulator does not know is hunted by the suites: looked for here only by name.
+    // Bugs that only the test suites can find are tried here only if selected by name.
     let wanted = wanted.filter(|name| !arguments.bug.is_empty() || elsewhere(name).is_none());
     let wanted: Vec<&str> = wanted.collect();
     println!("{:<24} {:>5} {:>6}  found by", "mistake", "s", "seeds");
@@ -132,7 +132,7 @@ impl std::fmt::Display for Hunt {
     }
 }
 
-/// The mistakes that only the life of a cluster can show.
+/// The planted bugs that only a cluster lifecycle run (`--lives`) can reveal.
 const IN_LIVES: &[&str] = &[
     "RetiredFounderBegins",
     "StrangerStopsCluster",
@@ -141,7 +141,7 @@ const IN_LIVES: &[&str] = &[
     "IdleGroupBlocksReadiness",
 ];
 
-/// The mistakes that only a seed with transactions across groups can show.
+/// The planted bugs that only a seed with cross-group transactions can reveal.
 const ACROSS_GROUPS: &[&str] = &[
     "FenceIgnored",
     "HeldRunsLater",
@@ -175,7 +175,7 @@ const ACROSS_GROUPS: &[&str] = &[
     "RehearsalNotValidated",
 ];
 
-/// The lasting fault under which a mistake shows, if no storm shows it.
+/// Returns the lasting fault that reveals a planted bug, if random transient faults do not.
 fn siege(name: &str) -> Option<LastingFault> {
     Some(match name {
         "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => {
@@ -191,8 +191,8 @@ fn siege(name: &str) -> Option<LastingFault> {
     })
 }
 
-/// Why the simulator is not expected to find a mistake within a minute, if it is not. The suites of
-/// `tests/planted` find all of them.
+/// Returns the reason, if any, why the simulator is not expected to find a planted bug within a minute. The
+/// suites of `tests/planted` find all of them.
 fn elsewhere(name: &str) -> Option<&'static str> {
     Some(match name {
         "SaltReused" | "RunReused" | "SaltUnchecked" | "ChainUnchecked" | "HeaderUnchecked" => {

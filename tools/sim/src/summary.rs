@@ -1,4 +1,4 @@
-//! What all runs together were like.
+//! Aggregates and prints the statistics of simulator runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use serde::Serialize;
 use sunstar::base::Micros;
 use sunstar_simulation::{CommandCounts, Report};
 
-/// What all runs together were like.
+/// The combined statistics of all runs.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Summary {
-    /// What was built.
+    /// The commit that the simulator was built from.
     pub(crate) commit: &'static str,
     pub(crate) passed: u64,
     pub(crate) failed: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Summary {
     pub(crate) faults: BTreeMap<String, u64>,
     pub(crate) faults_in_all: u64,
     pub(crate) commands: CommandCounts,
-    /// What Redis clients and trials of limits met, by kind.
+    /// The events of Redis clients and of limit tests, by kind.
     redis: BTreeMap<String, u64>,
     pub(crate) map_changes: u64,
     pub(crate) slots_moved: u64,
@@ -66,7 +66,7 @@ impl Summary {
         self.simulated.0 += report.simulated.0;
     }
 
-    /// So much time has really passed.
+    /// Records the elapsed real time, and derives the simulation speed.
     #[expect(clippy::cast_precision_loss, reason = "for reading")]
     pub(crate) fn took(&mut self, real: Duration) {
         self.real_seconds = real.as_secs_f64();
@@ -75,7 +75,7 @@ impl Summary {
         self.simulated_hours_per_hour = simulated / self.real_seconds.max(1e-9);
     }
 
-    /// In one line.
+    /// Returns a one-line summary.
     pub(crate) fn brief(&self) -> String {
         format!(
             "{} passed, {} failed; {} faults, {} commands; {:.0} simulated hours per hour",
@@ -96,28 +96,17 @@ impl fmt::Display for Summary {
         }
         writeln!(f, "{:<28} {:>12}", "in all", grouped(self.faults_in_all))?;
         let CommandCounts { applied, rejected, unknown } = self.commands;
-        writeln!(
-            f,
-            "\n{} commands executed, {} rejected, {} of unknown outcome",
-            grouped(applied),
-            grouped(rejected),
-            grouped(unknown)
-        )?;
+        let [applied, rejected, unknown] = [applied, rejected, unknown].map(grouped);
+        write!(f, "\n{applied} commands executed, ")?;
+        writeln!(f, "{rejected} rejected, {unknown} of unknown outcome")?;
         let redis = self.redis.iter().map(|(kind, &count)| format!("{kind} {}", grouped(count)));
         if let Some(events) = redis.reduce(|all, next| all + ", " + &next) {
             writeln!(f, "Redis clients and trials of limits: {events}")?;
         }
-        writeln!(
-            f,
-            "{} changes of the shard map, {} slots served by another group than before",
-            grouped(self.map_changes),
-            grouped(self.slots_moved)
-        )?;
-        writeln!(
-            f,
-            "{:.1} hours simulated in {:.0} s: {:.0} simulated hours per hour",
-            self.simulated_hours, self.real_seconds, self.simulated_hours_per_hour
-        )?;
+        write!(f, "{} changes of the shard map, ", grouped(self.map_changes))?;
+        writeln!(f, "{} slots served by another group than before", grouped(self.slots_moved))?;
+        write!(f, "{:.1} hours simulated in {:.0} s: ", self.simulated_hours, self.real_seconds)?;
+        writeln!(f, "{:.0} simulated hours per hour", self.simulated_hours_per_hour)?;
         for (what, seeds) in &self.failures {
             let some: Vec<String> = seeds.iter().take(8).map(u64::to_string).collect();
             let more = if seeds.len() > 8 { ", …" } else { "" };

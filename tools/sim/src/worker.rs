@@ -1,8 +1,8 @@
-//! The worker's side: a process that runs seeds as its parent says.
+//! The worker process, which runs the seeds that its parent sends.
 //!
-//! A run may end in a panic, which in a release build ends the process, or in no end at all. So runs
-//! happen in processes of their own. Parent and worker say one line of JSON each, in turn; a worker
-//! that panics, or computes for ever, says so and where, and ends.
+//! Runs use separate processes because they may hang, or panic and thereby abort a release build. Parent and
+//! worker alternately send one line of JSON. A worker that panics or hangs reports the failure and its
+//! location, and exits.
 
 use std::io::{self, Write};
 use std::panic::{self, PanicHookInfo};
@@ -15,34 +15,34 @@ use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
 use sunstar_simulation::{self as sim, Failure, Report, RunMonitor, RunOptions, RunUpdate};
 
-/// What is asked of a worker.
+/// A request to run one seed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
-    /// Which run.
+    /// The seed to run.
     pub(crate) seed: u64,
-    /// Within which limits.
+    /// The options that restrict the run.
     pub(crate) limits: RunOptions,
-    /// Whether it is to be run twice, to see whether it is the same both times.
+    /// Whether to run the seed twice, to check determinism.
     pub(crate) twice: bool,
 }
 
-/// The run under way.
+/// The seed of the current run.
 static SEED: AtomicU64 = AtomicU64::new(0);
-/// How far it is, in its own µs.
+/// The simulated time of the current run, in µs.
 static AT: AtomicU64 = AtomicU64::new(0);
-/// The process's CPU time when it began, ms, and one; zero between runs.
+/// The process's CPU time at the start of the run, in ms plus one; zero between runs.
 static BEGUN: AtomicU64 = AtomicU64::new(0);
 
-/// How long it may compute, ms.
+/// The CPU time limit of the current run, in ms.
 static PATIENCE: AtomicU64 = AtomicU64::new(0);
 
-/// A run that has computed for longer than this does not end. In CPU time: a machine that stands
-/// still, or has more to do than this, says nothing about a run.
+/// The CPU time after which a run counts as hung. Wall time would blame the run for a suspended or busy
+/// machine.
 const PATIENCE_MS: u64 = 120_000;
-/// So much longer it may take for each change of the shard map that was asked for.
+/// The extra CPU time for each requested shard map change.
 const CHANGE_MS: u64 = 1_000;
 
-/// Does what standard input says until that ends.
+/// Runs the orders on standard input until it closes.
 pub(crate) fn work() -> ExitCode {
     panic::set_hook(Box::new(|info| say_failure(of_panic(info))));
     watch();
@@ -87,7 +87,7 @@ fn run(order: &Order) -> Report {
     report
 }
 
-/// Ends the process when a run does not.
+/// Starts a watchdog thread that exits the process if a run hangs.
 #[expect(clippy::disallowed_methods, reason = "looks at the clock beside a run, not in it")]
 fn watch() {
     std::thread::spawn(|| {
@@ -114,21 +114,18 @@ fn cpu_ms() -> u64 {
 }
 
 fn of_panic(info: &PanicHookInfo<'_>) -> Failure {
-    let payload = info.payload();
-    let text = payload.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or_default();
     let place =
         info.location().map_or("unknown".to_owned(), |at| format!("{}:{}", at.file(), at.line()));
     Failure {
-        // Without the values, which differ from seed to seed.
+        // The summary omits the panic's values, which differ from seed to seed.
         what: format!("panic at {place}"),
         place,
         at: Micros(AT.load(Relaxed)),
-        detail: text.to_owned(),
+        detail: info.payload_as_str().unwrap_or_default().to_owned(),
     }
 }
 
-/// Tells of a run that will not return.
+/// Reports the failure of a run that has panicked or hung.
 fn say_failure(failure: Failure) {
     let at = failure.at;
     let seed = SEED.load(Relaxed);
@@ -138,7 +135,7 @@ fn say_failure(failure: Failure) {
 fn say(report: &Report) {
     let mut line = serde_json::to_string(report).expect("plain data");
     line.push('\n');
-    // Nobody may be there any more to hear it.
+    // Errors are ignored, because the parent may have exited.
     _ = io::stdout().write_all(line.as_bytes());
     _ = io::stdout().flush();
 }

@@ -1,4 +1,4 @@
-//! Checks of the server that ships with other people's programs, real disks and earlier releases.
+//! The full tier: checks of the release build with third-party programs, real disks and earlier releases.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -79,7 +79,7 @@ fn shipped(context: &Context) -> Result<()> {
 }
 
 fn bench(context: &Context) -> Result<()> {
-    // They measure nothing, and with TiKV's crates everything is built again: so nothing is optimised.
+    // Optimisation is off, because these tests measure nothing and the TiKV crates force a full rebuild.
     let command = cmd!(context.shell, "cargo test --package sunstar-bench");
     Ok(command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0").run()?)
 }

@@ -1,4 +1,4 @@
-//! Looks for bugs by chance. A failure is a find: mend it, and give it a fixed test that the gate runs.
+//! Searches for bugs with fresh random seeds. Fix each failure, and add a deterministic test for it to the gate.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -22,10 +22,10 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("fresh-seeds", "Fresh simulated clusters under storms", seeds).with_weight(9),
 ];
 
-/// Leaves room to count on from any seed.
+/// The upper bound of starting seeds, low enough that counting up cannot overflow.
 pub(crate) const SEED_END: u64 = 1 << 48;
 
-/// Differs from that of any earlier hunt by more seeds than a hunt can run.
+/// Returns a starting seed far enough from earlier ones that searches do not overlap.
 pub(crate) fn fresh_seed() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     now.as_secs() * 10_000 % SEED_END
@@ -67,7 +67,7 @@ fn starts(context: &Context) -> Result<()> {
     })
 }
 
-/// Recovery within five seconds is a figure that it prints. The check allows twenty, for disks and CPUs that are shared.
+/// The run reports recovery times, whose target is 5 s. The check allows 20 s for shared disks and CPUs.
 fn nemesis(context: &Context) -> Result<()> {
     programs::need_root("network namespaces and loop devices")?;
     programs::debian(context, full::DISK_TOOLS)?;
@@ -82,7 +82,7 @@ fn nemesis(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Any 51 seeds in a row have every kind of siege.
+/// Any 51 consecutive seeds cover every kind of lasting fault.
 fn sieges(context: &Context) -> Result<()> {
     simulate(context, 51, &["--siege", "any"])
 }

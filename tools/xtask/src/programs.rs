@@ -1,4 +1,4 @@
-//! Other people's programs. Each function finds or installs one; a program that cannot be had is an error.
+//! Finds or installs third-party programs. An unavailable program is an error.
 //!
 //! Only [`debian`] needs root. All else is installed below `target/`.
 
@@ -16,7 +16,7 @@ pub(crate) struct Conda {
     package: &'static str,
     /// Whether the program on `PATH` will do, by the output of `--version`.
     is_suitable: fn(&str) -> bool,
-    /// How to get it without micromamba.
+    /// Instructions for installing the program without micromamba.
     remedy: &'static str,
 }
 

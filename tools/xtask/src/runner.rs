@@ -17,7 +17,7 @@ use rustix::process::{Signal, kill_current_process_group};
 
 use crate::step::{Budget, Context, Step};
 
-/// What becomes of the remaining steps when one fails.
+/// The policy for the remaining steps after one fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnFailure {
     Stop,
@@ -115,7 +115,7 @@ impl Queue {
         command.args([step.name, "--worker"]);
         command.args([format!("--minutes={minutes}"), format!("--seed={}", self.budget.seed)]);
         let mut worker = command.stdin(Stdio::piped()).process_group(0).spawn()?;
-        // `wait` would close it.
+        // `wait` would close the worker's standard input.
         let _input = worker.stdin.take();
         Ok(worker.wait()?.success())
     }

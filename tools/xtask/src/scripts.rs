@@ -111,7 +111,7 @@ fn exempt() -> impl Iterator<Item = &'static str> {
     EXEMPT.lines().filter(|line| !line.starts_with('#'))
 }
 
-/// By the extension, or else by the interpreter in the first line.
+/// Detects a script's language by its extension, or else by its shebang line.
 fn language(path: &str, content: &[u8]) -> Option<Language> {
     let of_word = |word: &str| match word {
         "py" | "python" | "python3" => Some(Language::Python),

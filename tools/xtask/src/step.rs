@@ -1,4 +1,4 @@
-//! A named check, and what it is given.
+//! Defines a step (a named check) and the context that it runs in.
 
 use std::path::PathBuf;
 
@@ -11,9 +11,9 @@ pub(crate) struct Step {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     pub(crate) run: fn(&Context) -> Result<()>,
-    /// It needs only CPU time, and takes what the other steps leave while they wait.
+    /// Whether the step is CPU-bound and runs in the background, while other steps wait.
     pub(crate) is_background: bool,
-    /// Its part of a hunt's time, relative to the other steps. With 0 it takes as long as it takes.
+    /// The step's relative share of a bug hunt's time. With 0, it has no time budget.
     pub(crate) weight: u64,
 }
 
@@ -50,9 +50,9 @@ impl Budget {
     pub(crate) const NONE: Self = Self { minutes: 0, seed: 0 };
 }
 
-/// What a step works with.
+/// The environment of a step.
 pub(crate) struct Context {
-    /// Its directory is the project's root.
+    /// A shell whose working directory is the project root.
     pub(crate) shell: Shell,
     /// Cargo's output directory, as an absolute path.
     pub(crate) target: PathBuf,
@@ -63,7 +63,7 @@ impl Context {
     pub(crate) fn new(shell: Shell, budget: Budget) -> Self {
         let target = shell.var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
         let target = shell.current_dir().join(target);
-        // It overrides Cargo's other ways to name one, so what is run is what was just built.
+        // This overrides Cargo's other target directory settings, so that steps run the binaries just built.
         shell.set_var("CARGO_TARGET_DIR", &target);
         Self { shell, target, budget }
     }

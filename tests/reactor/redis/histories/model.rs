@@ -25,10 +25,10 @@ pub(super) struct Model<'a> {
     /// A string's one number, a list's elements, the members of a sorted set, which are their own scores, or the
     /// values of a stream's entries, whose IDs count from `1-0`. None is empty.
     keys: BTreeMap<&'a str, Vec<u64>>,
-    /// Who watches which key, and whose watched key has changed.
+    /// The watched keys by client, and (next field) the clients whose watched key has changed.
     watches: BTreeSet<(usize, &'a str)>,
     spoiled: BTreeSet<usize>,
-    /// Longest first.
+    /// The blocked clients, oldest first.
     waiters: Vec<Waiter<'a>>,
     /// Clients whose timeout has passed. No write serves them, but unlike in Redis they have a last look at their keys.
     overdue: BTreeSet<usize>,
@@ -38,12 +38,12 @@ pub(super) struct Model<'a> {
 struct Waiter<'a> {
     client: usize,
     words: Vec<&'a str>,
-    /// Each with the length that it must exceed.
+    /// The awaited keys, each with the length that it must exceed.
     keys: Vec<(&'a str, usize)>,
 }
 
 impl<'a> Model<'a> {
-    /// The reply, unless the client blocks.
+    /// Executes a command and returns its reply, or `None` if the client blocks.
     pub(super) fn call(&mut self, client: usize, command: &'a str) -> Option<String> {
         if let Some(queued) = command.strip_prefix("MULTI; ") {
             return Some(self.exec(client, queued.trim_end_matches("; EXEC")));
@@ -112,7 +112,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// `None` for a command that never blocks.
+    /// Returns the keys that a command waits for, or `None` if the command never blocks.
     fn awaited_keys(&self, words: &[&'a str]) -> Option<Vec<(&'a str, usize)>> {
         match words {
             ["BLPOP" | "BZPOPMIN", keys @ .., _]
@@ -139,9 +139,8 @@ impl<'a> Model<'a> {
 
     fn execute(&mut self, words: &[&'a str]) -> String {
         let reply = self.read(words).or_else(|| self.write(words));
-        reply
-            .or_else(|| self.write_queue(words))
-            .unwrap_or_else(|| panic!("the model lacks {words:?}"))
+        let reply = reply.or_else(|| self.write_queue(words));
+        reply.unwrap_or_else(|| panic!("the model lacks {words:?}"))
     }
 
     fn read(&self, words: &[&str]) -> Option<String> {
@@ -204,12 +203,9 @@ impl<'a> Model<'a> {
                 optional(self.pop(from).inspect(|&element| self.change(to).push(element)))
             }
             ["LMPOP", _, ref keys @ .., "LEFT", "COUNT", "2"] => {
-                match keys.iter().find(|key| self.has(key)) {
-                    Some(key) => {
-                        array([bulk(key), array((0..2).filter_map(|_| self.pop(key)).map(bulk))])
-                    }
-                    None => NOTHING.to_owned(),
-                }
+                let first = keys.iter().find(|key| self.has(key));
+                let Some(key) = first else { return Some(NOTHING.to_owned()) };
+                array([bulk(key), array((0..2).filter_map(|_| self.pop(key)).map(bulk))])
             }
             ["ZADD", key, _, new_member] => {
                 let members = self.change(key);

@@ -1,4 +1,4 @@
-//! Clients that note what they send and hear, and when.
+//! Clients that record their commands and replies with timestamps.
 
 use sunstar::base::ConnectionId;
 
@@ -7,7 +7,7 @@ use super::model::{array, bulk, with_sources};
 use super::search::{Call, NEVER, Served, check, listing};
 use crate::front_door::Door;
 
-/// Longer than a gateway's patience, so that its error is in the history.
+/// The reply timeout. It exceeds the gateway's command timeout, so that the gateway's error is recorded.
 const WAIT_MS_MAX: u64 = 6_000;
 
 /// Records one history. It begins without keys and leaves none.
@@ -16,7 +16,7 @@ pub(crate) struct Recorder<'a> {
     pub(super) served: Served,
     nodes: Vec<u64>,
     connections: Vec<ConnectionId>,
-    /// By client, in the order of sending.
+    /// The commands of each client, in the order of sending.
     calls: Vec<Vec<Call>>,
     start_ms: u64,
 }
@@ -26,11 +26,8 @@ impl<'a> Recorder<'a> {
     pub(crate) fn new(door: &'a mut Door, nodes: &[u64]) -> Self {
         let connections = nodes.iter().map(|&node| door.connect_to(node)).collect();
         let (calls, start_ms) = (vec![Vec::new(); nodes.len()], door.now_ms());
-        let served = if door.cluster.map().groups.len() == 1 {
-            Served::ByTheWrite
-        } else {
-            Served::BeforeTheKeyIsUsed
-        };
+        let is_one_group = door.cluster.map().groups.len() == 1;
+        let served = if is_one_group { Served::ByTheWrite } else { Served::BeforeTheKeyIsUsed };
         Self { door, served, nodes: nodes.to_vec(), connections, calls, start_ms }
     }
 
@@ -52,8 +49,9 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// Lets the cluster fall quiet. Whoever has no reply by then must have a place in its keys' queues.
-    pub(crate) fn rest(&mut self) {
+    /// Sends a command and runs until the cluster is idle. A client without a reply must by then be queued on its keys.
+    pub(crate) fn send_and_rest(&mut self, client: usize, command: &str) {
+        self.send(client, command);
         self.pass(QUIET);
         let now = self.now();
         for calls in &mut self.calls {
@@ -88,7 +86,7 @@ impl<'a> Recorder<'a> {
         })
     }
 
-    /// The same for a test that ends if there is none.
+    /// Calls `finish`, and panics if no serial order exists.
     #[track_caller]
     pub(crate) fn assert_serial(self, reads: &[&str]) {
         if let Err(report) = self.finish(reads) {

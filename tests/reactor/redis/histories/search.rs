@@ -1,6 +1,6 @@
 //! The search for a serial order that respects real time and the order of each connection.
 //!
-//! It is Wing and Gong's, and visits no state twice. A command that blocks takes several steps: it joins its keys' queues
+//! Wing and Gong's algorithm visits no state twice. A command that blocks takes several steps: it joins its keys' queues
 //! at some time after it was sent, and it ends when it is [served](Served) or after its timeout.
 
 use std::collections::BTreeSet;
@@ -9,15 +9,15 @@ use super::model::{Model, timeout_ms, uses};
 
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// A search that has seen so many states fails. A crowd that may be served in any order has far more.
+/// The number of states after which a search fails. Many waiters that may be served in any order produce far more.
 const STATES_MAX: usize = 100_000;
 
-/// When a blocked client gets what a write has brought, from the strictest rule to the weakest.
+/// The rule for when a write serves a blocked client. The variants go from strictest to weakest.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Served {
     /// Before anything else runs, and the longest waiter first, as in Redis.
     ByTheWrite,
-    /// The same, but commands that do not use that key may come between.
+    /// Like `ByTheWrite`, but commands that do not use the written key may run in between.
     BeforeTheKeyIsUsed,
     /// At any time, if it is still there. After a change of leader or a move, a group skips a waiter until its gateway
     /// has confirmed it.
@@ -30,20 +30,15 @@ pub(super) struct Call {
     pub(super) command: String,
     reply: String,
     pub(super) sent: u64,
-    /// By then it has run or blocked: `sent < begun <= answered`.
+    /// The time by which the command has run or blocked: `sent < begun <= answered`.
     pub(super) begun: u64,
     pub(super) answered: u64,
 }
 
 impl Call {
     pub(super) fn new(command: &str, sent: u64) -> Self {
-        Self {
-            command: command.to_owned(),
-            reply: String::new(),
-            sent,
-            begun: NEVER,
-            answered: NEVER,
-        }
+        let command = command.to_owned();
+        Self { command, reply: String::new(), sent, begun: NEVER, answered: NEVER }
     }
 
     pub(super) fn answer(&mut self, reply: &str, now: u64) {
@@ -51,7 +46,7 @@ impl Call {
     }
 }
 
-/// `calls` has those of each client in their order. The error tells how far the best order came.
+/// Searches for a serial order of the clients' `calls`. The error describes the longest partial order.
 pub(super) fn check(calls: &[Vec<Call>], served: Served) -> Result<(), String> {
     // Most histories keep the stricter rule too, whose search is far smaller.
     if served == Served::Eventually && check(calls, Served::BeforeTheKeyIsUsed).is_ok() {
@@ -76,10 +71,8 @@ pub(super) fn listing(calls: &[Vec<Call>]) -> String {
             let end = if *answered == NEVER { String::new() } else { answered.to_string() };
             let note =
                 if begun < answered { format!(" (blocked by {begun})") } else { String::new() };
-            lines.push((
-                sent,
-                format!("{client}.{index:<2} {sent:4}..{end:4} {command} => {reply}{note}"),
-            ));
+            let line = format!("{client}.{index:<2} {sent:4}..{end:4} {command} => {reply}{note}");
+            lines.push((sent, line));
         }
     }
     lines.sort_by_key(|&(sent, _)| sent);
@@ -98,7 +91,7 @@ struct Search<'a> {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct State<'a> {
-    /// How many calls of each client.
+    /// The number of finished commands of each client.
     ended: Vec<usize>,
     model: Model<'a>,
 }
@@ -147,11 +140,8 @@ impl<'a> Search<'a> {
     fn candidates(&self, state: &State<'a>) -> Vec<(usize, &'a Call)> {
         let (model, woken) = (&state.model, state.model.woken());
         let deadline = |&(client, call): &(usize, &Call)| {
-            if model.is_blocked(client) || self.served == Served::Eventually {
-                call.answered
-            } else {
-                call.begun
-            }
+            let may_be_late = model.is_blocked(client) || self.served == Served::Eventually;
+            if may_be_late { call.answered } else { call.begun }
         };
         let mut open: Vec<_> = self.open_calls(state).collect();
         open.sort_by_key(deadline);

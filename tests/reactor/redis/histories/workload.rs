@@ -5,7 +5,7 @@
 
 use fastrand::Rng;
 
-/// Of three groups as of twelve, some share a slot and some only a group. `a` and `d` share one only of three.
+/// Keys that share slots or only groups, with three groups and with twelve. `a` and `d` share a group only with three.
 const KEYS: [&str; 9] = ["a", "{a}1", "{a}2", "b", "{b}1", "f", "c", "g", "d"];
 
 const ON_STRINGS: &[&str] = &[
@@ -92,11 +92,11 @@ pub(super) struct Workload {
     blocks: bool,
     /// Many clients wait from the start. No command then locks all slots: that lets only the first of a chain of waiters pass.
     is_crowded: bool,
-    /// It has six strings, and pipelines that use them all: those on a few slots may simply run one by one.
+    /// Whether pipelines span six strings. A pipeline on only a few slots may simply run command by command.
     is_wide: bool,
-    /// Of a hundred commands on keys, how many use the queues.
+    /// The percentage of keyed commands that use the queues.
     queue_percent: u32,
-    /// The last `#`. They are ten apart, so that a value tells its origin after a few increments.
+    /// The last number used for `#`. Numbers are ten apart, so that a value's origin is clear after a few increments.
     number: u64,
 }
 
@@ -108,18 +108,8 @@ impl Workload {
         let (queues, strings) = (keys[..3].to_vec(), keys[3..if is_wide { 9 } else { 6 }].to_vec());
         let kind = [&LISTS, &LISTS, &SORTED_SETS, &STREAMS][random.usize(..4)];
         let queue_percent = if blocks { 85 } else { [0, 20, 70][random.usize(..3)] };
-        let is_crowded = false;
-        Self {
-            random,
-            strings,
-            queues,
-            kind,
-            blocks,
-            is_crowded,
-            is_wide,
-            queue_percent,
-            number: 0,
-        }
+        let (is_crowded, number) = (false, 0);
+        Self { random, strings, queues, kind, blocks, is_crowded, is_wide, queue_percent, number }
     }
 
     pub(super) fn crowded(random: Rng) -> Self {
@@ -130,22 +120,22 @@ impl Workload {
         [&self.strings[..], &self.queues].concat()
     }
 
-    /// Leaves some strings absent.
+    /// Draws the initial write, which leaves some strings absent.
     pub(super) fn first_write(&mut self) -> String {
         self.draw(&["SET S #", "MSET S # S #"])
     }
 
-    /// For clients that block one after the other before the rest begins, so that their order is known.
+    /// Draws the commands of clients that block one by one before all others start, so that their order is known.
     pub(super) fn first_waits(&mut self) -> Vec<String> {
         if self.is_crowded {
-            // They outlast the others' commands: a client whose time ends while its key is reserved may lose its place.
+            // The timeouts outlast all other commands: a client that times out while its key is reserved may lose its place.
             return (0..7).map(|ahead| self.wait(990 - 40 * ahead)).collect();
         }
         let count = if self.blocks { self.random.usize(0..=3) } else { 0 };
         (0..count).map(|_| self.wait(250)).collect()
     }
 
-    /// All that one client sends. It waits for the replies to each pipeline.
+    /// Draws the pipelines of one client, which waits for the replies to each.
     pub(super) fn pipelines(&mut self) -> Vec<Vec<String>> {
         let mut all: Vec<Vec<String>> = Vec::new();
         while all.iter().flatten().count() < if self.is_wide { 10 } else { 5 } {
@@ -167,7 +157,7 @@ impl Workload {
         all
     }
 
-    /// They tell the whole state.
+    /// Returns the commands that read the whole final state.
     pub(super) fn last_reads(&self) -> Vec<String> {
         let queues = self.queues.iter().map(|key| self.kind.read.replace('Q', key));
         queues.chain([format!("MGET {}", self.strings.join(" ")), "DBSIZE".to_owned()]).collect()
@@ -212,10 +202,8 @@ impl Workload {
     }
 
     fn wait(&mut self, timeout_ms: u64) -> String {
-        let command = self.draw(self.kind.waits);
-        command
-            .replace(" T", &format!(" 0.{timeout_ms:03}"))
-            .replace(" MS", &format!(" {timeout_ms}"))
+        let command = self.draw(self.kind.waits).replace(" T", &format!(" 0.{timeout_ms:03}"));
+        command.replace(" MS", &format!(" {timeout_ms}"))
     }
 
     fn draw(&mut self, patterns: &[&str]) -> String {

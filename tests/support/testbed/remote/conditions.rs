@@ -1,4 +1,4 @@
-//! What scripts wait for. Nodes may be frozen or cut off meanwhile, so a missing answer only means "not yet".
+//! The conditions that scripts wait for. Nodes may be paused or partitioned, so no response only means "not yet".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) fn until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> 
     await_that(what, || Ok(condition()?.then_some(())))
 }
 
-/// Fails if the node has ended: nobody should wait for it then.
+/// Returns whether the node is healthy. Fails if it is not running, because waiting would be futile.
 pub(super) fn is_healthy(node: &mut Node) -> Result<bool> {
     if !node.is_running() {
         let (name, tail) = (node.config().name(), log_tail(&node.config().log));
@@ -62,7 +62,7 @@ pub(super) fn await_health(nodes: &mut [Node]) -> Result<()> {
     })
 }
 
-/// By the nodes' own reports: a question that is passed on to a leader that has just died waits ten seconds.
+/// Waits until a node reports that it leads `group`. A query forwarded to a dead leader would take ten seconds.
 pub(super) fn await_leader(nodes: &mut [Node], group: u32) -> Result<u64> {
     await_that(&format!("g{group} has a leader"), || {
         let mut claims = Vec::new();

@@ -1,4 +1,4 @@
-//! What a script can ask for.
+//! The requests that a script can send to the testbed.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -12,9 +12,9 @@ use sunstar_testbed::{Cluster, Node, NodeConfig, Proxy, Signal, Testbed, free_ad
 use super::conditions::{self, await_that, until};
 use super::{Request, Result};
 
-/// What the requests so far have set up. Dropping it ends all of that.
+/// The cluster and proxies that a script has set up. Dropping the session stops them.
 pub(crate) struct Session {
-    /// Without nodes until they are prepared. A node's position is its number less one.
+    /// The cluster, which is empty until `Prepare`. A node's position is its number minus one.
     cluster: Cluster,
     proxies: Vec<Proxy>,
 }
@@ -123,7 +123,7 @@ impl Session {
         if node.is_started() { Ok(node) } else { Err(format!("n{number} was not started").into()) }
     }
 
-    /// A node without a process. One that has ended is forgotten.
+    /// Returns a node that is not running, and discards its exited process.
     fn stopped(&mut self, number: usize) -> Result<&mut Node> {
         let node = self.node(number)?;
         if node.is_running() {

@@ -1,4 +1,4 @@
-//! The program, as a script sees it. A shell stands in for the server, which this crate does not build.
+//! Tests the testbed program as a script uses it. A shell replaces the server, which this crate does not build.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -42,7 +42,7 @@ impl Script {
 
 impl Drop for Script {
     fn drop(&mut self) {
-        // This closes its input first.
+        // `wait` first closes the testbed's input, which makes it exit.
         _ = self.testbed.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! `redis-cli` and `redis-benchmark`.
+//! Checks `redis-cli` and `redis-benchmark` against the nodes.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::tally::Tally;
 /// Commands, after `> `, and what `redis-cli` prints of Redis' answers.
 const SESSION: &str = include_str!("../redis-cli/session.txt");
 
-/// Arguments, the last ones behind the address, and what is printed if all is well.
+/// The name of a check, its `redis-cli` arguments, and the text that the output must contain.
 type Row = (&'static str, &'static [&'static str], &'static str);
 
 const ANYWHERE: &[Row] = &[
@@ -22,7 +22,7 @@ const ANYWHERE: &[Row] = &[
     ("COMMAND DOCS", &["command", "docs", "get"], "summary"),
 ];
 
-/// What is known of clusters.
+/// The checks that apply only in cluster mode.
 const CLUSTER: &[Row] = &[
     ("--cluster info", &["--cluster", "info"], "keys in 3 masters."),
     ("--cluster check", &["--cluster", "check"], "All 16384 slots covered."),
@@ -74,7 +74,7 @@ fn single(door: SocketAddr, name: &str, arguments: &[&str], wanted: &str, tally:
     }
 }
 
-/// Says all commands of the session: the first difference from Redis, if there is one.
+/// Replays the recorded session, and returns the first difference from Redis, if any.
 fn session(door: SocketAddr, flags: &[&str]) -> Result<Option<String>, Trouble> {
     let commands: Vec<&str> = SESSION.lines().filter_map(|line| line.strip_prefix("> ")).collect();
     let mut program = Command::new("redis-cli");
@@ -95,23 +95,23 @@ fn session(door: SocketAddr, flags: &[&str]) -> Result<Option<String>, Trouble> 
     Ok(said.next().map(|more| format!("{more} at the end")))
 }
 
-/// Runs a program on lines of input: what it prints.
+/// Runs a program with `input`, and returns its output.
 fn talk(program: &mut Command, input: &str) -> Result<String, Trouble> {
     let not_run = |source| Trouble::NotRun { command: "redis-cli".to_owned(), source };
     let mut process =
         program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map_err(not_run)?;
     let mut lines = process.stdin.take().expect("as asked for");
-    // What it prints of so few lines fits into the pipe.
+    // This write cannot deadlock, because the output for so few lines fits into the pipe.
     lines.write_all(input.as_bytes()).map_err(not_run)?;
     drop(lines);
     let output = process.wait_with_output().map_err(not_run)?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Mass insertion: a thousand commands that nobody waits for.
+/// Checks mass insertion of a thousand commands with `redis-cli --pipe`.
 fn pipe(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
     if layout == Layout::Cluster {
-        // It does not follow: `MOVED` counts as an error.
+        // `--pipe` does not follow redirects, and counts `MOVED` as an error.
         return Ok(());
     }
     let commands: Vec<_> = (0..1000).map(|number| format!("SET piped:{number} x\r\n")).collect();
@@ -125,10 +125,10 @@ fn pipe(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Troub
     Ok(())
 }
 
-/// Its string tests, each to its end and without an error.
+/// Checks that the string tests of `redis-benchmark` finish without errors.
 fn benchmark(layout: Layout, door: SocketAddr, tally: &mut Tally) -> Result<(), Trouble> {
     let tests = ["ping_inline", "ping_mbulk", "set", "get", "incr", "mset"];
-    // With `--cluster` it has no `PING`.
+    // With `--cluster`, `redis-benchmark` has no `PING` tests.
     let tests = if layout == Layout::Cluster { &tests[2..] } else { &tests[..] };
     let mut program = Command::new("redis-benchmark");
     program.args(["-p", &door.port().to_string(), "-n", "10000", "-c", "50", "-P", "16", "--csv"]);

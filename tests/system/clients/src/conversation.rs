@@ -1,4 +1,4 @@
-//! A client's program at work: it is given orders, one a line, and answers each.
+//! Drives the test program of a client library, which answers one order per line.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
@@ -7,14 +7,14 @@ use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use sunstar_testbed::Process;
 
-/// What a program answers.
+/// A test program's answer to an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// Everything was as by Redis; what else it says.
+    /// All replies matched Redis. Holds any further details.
     Right(String),
     /// A server of Redis would have answered otherwise.
     Wrong(String),
-    /// The library told an error that was not expected.
+    /// The library returned an unexpected error.
     Broken(String),
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Conversation {
     answers: BufReader<ChildStdout>,
 }
 
-/// Nothing that is ordered takes as long.
+/// The timeout for one order.
 const PATIENCE: Timespec = Timespec { tv_sec: 180, tv_nsec: 0 };
 
 impl Conversation {
@@ -51,7 +51,7 @@ impl Conversation {
         Self { name, _process: process, orders, answers }
     }
 
-    /// Gives an order and waits for what becomes of it.
+    /// Sends an order, and waits for the answer.
     ///
     /// # Panics
     /// If the program has ended, or says nothing.

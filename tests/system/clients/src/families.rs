@@ -1,13 +1,12 @@
-//! All commands, family by family, through every library at once, while a node that leads is killed and
-//! comes back.
+//! Runs all command families through all libraries at once, while a leader is killed and restarted.
 //!
-//! Clients that know no clusters are connected to a node that lives: they must notice nothing. Those of a
-//! cluster are connected to the one that dies, too. What they had asked it for may be told as an error, or be
-//! carried out a second time, since libraries ask again: that family is repeated, on new keys. Until the node
-//! is back they may meet errors, but no wrong answer; from then on neither.
+//! Plain clients are connected to a surviving node, and must notice nothing. Cluster clients are also
+//! connected to the killed node. Their commands in flight may fail, or run twice because libraries retry, so
+//! that family is repeated on new keys. Until the node is back, errors are allowed but wrong replies are not.
+//! Afterwards neither is allowed.
 //!
-//! They also see elections, such as the one that gives the node its group back: a node answers `MOVED`, and its
-//! `SCAN` no longer covers the group. Such a family is repeated until it is right, so what lasts still fails.
+//! Cluster clients also see elections: the former leader answers `MOVED`, and its `SCAN` no longer covers the
+//! group. An affected family is repeated until it passes, so a persistent error still fails.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,9 +18,9 @@ use crate::conversation::{Answer, Conversation};
 use crate::layout::{Layout, Leaders, Nodes};
 use crate::library::{Client, Libraries};
 use crate::restricted;
-use crate::tally::{Deviation, Tally};
+use crate::tally::Tally;
 
-/// Every program knows them.
+/// The command families that every test program implements.
 const FAMILIES: [&str; 11] = [
     "connection",
     "server",
@@ -39,7 +38,7 @@ const FAMILIES: [&str; 11] = [
 /// How programs name the commands that cover only what a node leads.
 const BY_NODE: [&str; 5] = ["SCAN:", "KEYS:", "RANDOMKEY:", "DBSIZE:", "CLUSTER "];
 
-/// What has happened to the node that is killed.
+/// The phase of the test, by the state of the node that is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Act {
     Lives,
@@ -48,7 +47,7 @@ enum Act {
     IsBack,
 }
 
-/// The act that is on, for all threads.
+/// The current phase of the test, shared by all threads.
 struct Stage {
     act: AtomicU8,
     /// The administration port of a node that lives. Redis has none.
@@ -75,19 +74,19 @@ impl Stage {
     }
 }
 
-/// What one client got.
+/// The results of one client.
 #[derive(Debug, Default)]
 struct Record {
     /// How often each family was right.
     right: BTreeMap<&'static str, u32>,
     /// Families that were repeated because of the kill or an election.
     repeated: u32,
-    /// What was said last of one that was.
+    /// The last failure message of a repeated family.
     excused: String,
-    deviations: Vec<Deviation>,
+    deviations: Tally,
 }
 
-/// With a kill in the midst of it.
+/// Runs all families while a node is killed and restarted.
 pub(crate) fn check(
     nodes: &mut Nodes,
     clients: &[&Client],
@@ -111,7 +110,7 @@ pub(crate) fn check(
     report(clients, records, tally);
 }
 
-/// Once, and nobody is killed.
+/// Runs all families once, without killing a node.
 pub(crate) fn check_calmly(
     door: SocketAddr,
     clients: &[&Client],
@@ -142,12 +141,12 @@ fn observe(
             Some(_) => (&restricted::FAMILIES[..], 500_000),
             None => (families(client.layout), 0),
         };
-        // Nobody else's keys hold these numbers.
+        // Each client has its own range of key numbers.
         let mut numbers = position * 1_000_000 + first..;
         while !progress.is_stopped() {
             let leaders = stage.leaders();
             for family in families {
-                record.go_through(family, client, (stage, progress), &leaders, || {
+                record.go_through(family, client, stage, progress, &leaders, || {
                     let number = numbers.next().expect("there is no end");
                     conversation.order(&format!("{family} {number}"))
                 });
@@ -165,12 +164,13 @@ fn families(layout: Layout) -> &'static [&'static str] {
 }
 
 impl Record {
-    /// Has a family carried out, again if the kill, or an election since `leaders`, excuses what became of it.
+    /// Runs a family, and repeats it if the kill, or an election since `leaders`, explains its failure.
     fn go_through(
         &mut self,
         family: &'static str,
         client: &Client,
-        (stage, progress): (&Stage, &Progress),
+        stage: &Stage,
+        progress: &Progress,
         leaders: &Leaders,
         mut order: impl FnMut() -> Answer,
     ) {
@@ -184,17 +184,16 @@ impl Record {
                 }
                 Answer::Wrong(said) | Answer::Broken(said) => said,
             };
-            let cause = match client.layout {
-                Layout::Cluster if kill_excuses(&answer, began, stage.now()) => "the kill",
-                Layout::Cluster
-                    if election_excuses(&answer) && !leaders.are_still(&stage.leaders()) =>
-                {
-                    "an election"
-                }
-                _ => {
-                    self.deviations.push(Deviation::of(client.name, &format!("{family}: {said}")));
-                    return;
-                }
+            let is_cluster = client.layout == Layout::Cluster;
+            let cause = if is_cluster && kill_excuses(&answer, began, stage.now()) {
+                "the kill"
+            } else if is_cluster
+                && election_excuses(&answer)
+                && !leaders.are_still(&stage.leaders())
+            {
+                "an election"
+            } else {
+                return self.deviations.deviates(client.name, &format!("{family}: {said}"));
             };
             if progress.is_stopped() {
                 return;
@@ -208,7 +207,7 @@ impl Record {
     }
 }
 
-/// Whether that can come of a kill, to which clients of the dead were connected.
+/// Returns whether the kill can explain the answer of a client that was connected to the killed node.
 fn kill_excuses(answer: &Answer, began: Act, ended: Act) -> bool {
     match answer {
         Answer::Right(_) => true,
@@ -217,7 +216,7 @@ fn kill_excuses(answer: &Answer, began: Act, ended: Act) -> bool {
     }
 }
 
-/// An election changes no value, only which node has it.
+/// Returns whether an election can explain the answer. Elections change the serving node, but no value.
 fn election_excuses(answer: &Answer) -> bool {
     match answer {
         Answer::Right(_) | Answer::Broken(_) => true,

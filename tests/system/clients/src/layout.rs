@@ -1,4 +1,4 @@
-//! Three nodes, in one of the two ways in which clients of Redis can meet them.
+//! Starts three nodes that either forward commands or act as a Redis Cluster.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +12,7 @@ use sunstar_testbed::{Cluster, Proxy, Shape, Testbed, wait_for, wait_until};
 
 use crate::lost_answers::Losses;
 
-/// What clients take the nodes for.
+/// The way in which the nodes appear to Redis clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
     /// Each node serves every slot: for clients that know no clusters.
@@ -37,7 +37,7 @@ pub(crate) struct Nodes {
     /// The configuration file of all nodes, empty at first.
     pub(crate) config: PathBuf,
     doors: Vec<SocketAddr>,
-    /// Empty: clients are connected to the nodes themselves.
+    /// The proxies in front of the nodes; empty if clients connect directly.
     _proxies: Vec<Proxy>,
 }
 
@@ -51,7 +51,7 @@ impl Leaders {
         Self(status.groups().iter().map(|group| (group.term, group.leader)).collect())
     }
 
-    /// Whether no election has begun, ended or gone on since.
+    /// Returns whether all groups had leaders, and no election has happened before `later`.
     pub(crate) fn are_still(&self, later: &Self) -> bool {
         self == later && self.0.iter().all(|(_, leader)| leader.is_some())
     }
@@ -63,7 +63,7 @@ impl Nodes {
     /// Starts the nodes. With `losses`, clients reach them through proxies that lose replies.
     ///
     /// # Panics
-    /// If they do not come to serve.
+    /// If the servers do not become ready.
     pub(crate) fn start(testbed: &Testbed, layout: Layout, losses: Option<&Arc<Losses>>) -> Self {
         let mut cluster = testbed.prepare(Shape { nodes: NODES, smp: 1 });
         let config = cluster.directory().join("nodes.toml");
@@ -115,7 +115,7 @@ impl Nodes {
         self.doors[0]
     }
 
-    /// The administration port of that node.
+    /// Returns the admin address of the first node, which is never killed.
     pub(crate) fn witness(&self) -> SocketAddr {
         self.cluster.all()[0].config().admin
     }

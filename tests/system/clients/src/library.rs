@@ -1,4 +1,4 @@
-//! The libraries, as their lock files pin them, and the programs that use them.
+//! Fetches the client libraries that lock files pin, and runs their test programs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::programs::{Trouble, run};
 pub(crate) struct Client {
     pub(crate) name: &'static str,
     kind: Kind,
-    /// What its program calls this way.
+    /// The argument that selects this connection type in the test program.
     way: &'static str,
     pub(crate) layout: Layout,
 }
@@ -29,7 +29,7 @@ const fn client(name: &'static str, kind: Kind, way: &'static str, layout: Layou
     Client { name, kind, way, layout }
 }
 
-/// All of them.
+/// All tested combinations of library and connection type.
 pub(crate) const CLIENTS: &[Client] = &[
     client("redis-py", Kind::RedisPy, "plain", Layout::Forwarding),
     client("ioredis", Kind::IoRedis, "plain", Layout::Forwarding),
@@ -53,7 +53,7 @@ impl Kind {
         }
     }
 
-    /// Where its program and its lock file are.
+    /// Returns the directory of the library's test program and lock file.
     fn source(self) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join(self.folder())
     }
@@ -62,9 +62,9 @@ impl Kind {
 /// Libraries that were fetched.
 #[derive(Debug)]
 pub(crate) struct Libraries {
-    /// A folder for each, beside this program: `cargo clean` removes them.
+    /// The installation directory. It lies beside this binary, so that `cargo clean` removes it.
     room: PathBuf,
-    /// If there is one, programs connect with TLS, as the user of `restricted`.
+    /// The CA certificate. If set, programs connect with TLS, as the user of `restricted`.
     pub(crate) authority: Option<PathBuf>,
 }
 
@@ -138,10 +138,8 @@ impl Libraries {
         };
         program.args([client.way, address]);
         if let Some(file) = &self.authority {
-            program
-                .env("RESTRICTED", "1")
-                .env("SSL_CERT_FILE", file)
-                .env("NODE_EXTRA_CA_CERTS", file);
+            program.env("RESTRICTED", "1");
+            program.env("SSL_CERT_FILE", file).env("NODE_EXTRA_CA_CERTS", file);
         }
         program
     }
@@ -149,7 +147,7 @@ impl Libraries {
 
 #[cfg(test)]
 mod tests {
-    /// What the documentation advises is what runs here.
+    /// The recipes in the documentation must be the code that the test programs run.
     #[test]
     fn recipes_are_those_of_the_programs() {
         let programs = [

@@ -1,7 +1,5 @@
-//! Increments through a proxy that loses every hundredth answer: with `ONCE` each happens once, whoever
-//! asks again; without it nobody can know, and what became of it is printed.
-
-use std::sync::Arc;
+//! Sends increments through a proxy that drops every hundredth reply. With `ONCE`, each must run exactly once
+//! despite retries. Without it there is no guarantee, so the result is only printed.
 
 use sunstar_testbed::{Testbed, work_during};
 
@@ -14,7 +12,7 @@ use crate::tally::Tally;
 /// Lets all clients count at once, each its own keys.
 ///
 /// # Panics
-/// If the nodes do not come to serve.
+/// If the nodes do not become ready.
 pub(crate) fn check(
     testbed: &Testbed,
     layout: Layout,
@@ -40,7 +38,22 @@ pub(crate) fn check(
     };
     let counted = work_during(clients.len(), work, |_| {});
     for (client, (once, plain, expired)) in clients.iter().zip(counted) {
-        report(client, increments, &losses, (&once, &plain), tally);
+        let lost = losses.count(&key(client, "once"));
+        println!(
+            "  {}: {increments} increments with ONCE, {lost} answers lost: {once}; {} without, {}: {plain}",
+            client.name,
+            increments / 10,
+            losses.count(&key(client, "plain")),
+        );
+        if once != Answer::Right(increments.to_string()) {
+            tally.deviates(client.name, &format!("{increments} increments, each ONCE: {once}"));
+        }
+        if lost < increments / Losses::EVERY {
+            tally.deviates(
+                client.name,
+                &format!("only {lost} answers were lost: nothing was checked"),
+            );
+        }
         if !matches!(&expired, Answer::Broken(said) if said.contains("outcome unknown")) {
             tally.deviates(client.name, &format!("a lost answer, then SESSION_EXPIRED: {expired}"));
         }
@@ -49,26 +62,4 @@ pub(crate) fn check(
 
 fn key(client: &Client, way: &str) -> String {
     format!("{}:{way}", client.name.replace(' ', "-"))
-}
-
-fn report(
-    client: &Client,
-    increments: u64,
-    losses: &Arc<Losses>,
-    (once, plain): (&Answer, &Answer),
-    tally: &mut Tally,
-) {
-    let lost = losses.count(&key(client, "once"));
-    println!(
-        "  {}: {increments} increments with ONCE, {lost} answers lost: {once}; {} without, {}: {plain}",
-        client.name,
-        increments / 10,
-        losses.count(&key(client, "plain")),
-    );
-    if *once != Answer::Right(increments.to_string()) {
-        tally.deviates(client.name, &format!("{increments} increments, each ONCE: {once}"));
-    }
-    if lost < increments / Losses::EVERY {
-        tally.deviates(client.name, &format!("only {lost} answers were lost: nothing was checked"));
-    }
 }

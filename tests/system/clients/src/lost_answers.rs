@@ -1,4 +1,4 @@
-//! Answers to increments that a proxy between clients of Redis and a node swallows.
+//! A proxy between Redis clients and a node that drops some replies to increments.
 //!
 //! ```text
 //!  client ──commands──▶ note which are increments, in their order ──▶ node
@@ -6,8 +6,8 @@
 //!                 ╳ every hundredth increment's: the connection is closed in its place
 //! ```
 //!
-//! What was asked for has been done, and the client has not heard of it: its library, or its program, asks
-//! again. Under `ONCE` that repeat is refused, as by a node that has just restarted.
+//! The node has executed the increment, but the client does not know, so its library or program retries.
+//! Under `ONCE`, the proxy rejects that retry, as a node that has just restarted would.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, Write};
@@ -19,24 +19,24 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use sunstar_testbed::Proxy;
 use sunstar_testbed::resp::Reply;
 
-/// Answers to increments that came by, by key; only these keys' are lost.
+/// The number of increment replies seen for each key. Only replies for these keys are dropped.
 #[derive(Debug)]
 pub(crate) struct Losses(BTreeMap<String, AtomicU64>);
 
 impl Losses {
-    /// Every so-manieth answer is lost.
+    /// The number of replies per dropped reply.
     pub(crate) const EVERY: u64 = 100;
 
     pub(crate) fn of(keys: impl IntoIterator<Item = String>) -> Arc<Self> {
         Arc::new(Self(keys.into_iter().map(|key| (key, AtomicU64::new(0))).collect()))
     }
 
-    /// Answers lost so far of a key's increments.
+    /// Returns how many replies to increments of `key` were dropped.
     pub(crate) fn count(&self, key: &str) -> u64 {
         self.0[key].load(Ordering::Relaxed) / Self::EVERY
     }
 
-    /// Begins to pass on what is said to and by the node that listens at `node`, but for the losses.
+    /// Starts a proxy for `node` that forwards everything except the dropped replies.
     pub(crate) fn proxy(self: &Arc<Self>, node: SocketAddr) -> Proxy {
         let losses = Arc::clone(self);
         Proxy::new(node, move || {
@@ -49,7 +49,7 @@ impl Losses {
         })
     }
 
-    /// Whole commands go on, each noted before it does. Returns when a connection is closed.
+    /// Records and then forwards each command, until a connection closes.
     fn pass_commands(
         &self,
         client: &TcpStream,
@@ -65,7 +65,7 @@ impl Losses {
         }
     }
 
-    /// Returns when a connection is closed, or a loss closes it.
+    /// Forwards replies until a connection closes or a reply is dropped.
     fn pass_answers(
         &self,
         node: &TcpStream,
@@ -76,7 +76,7 @@ impl Losses {
         loop {
             let mut raw = Vec::new();
             let answer = Reply::read(&mut answers, &mut raw)?;
-            // What was refused has not happened: clients hear of it.
+            // Errors are always forwarded, because a rejected command was not executed.
             if let (Some(key), Reply::Integer(_)) =
                 (asked.recv().map_err(io::Error::other)?, answer)
             {
@@ -92,7 +92,7 @@ impl Losses {
         }
     }
 
-    /// The key that a command increments, if it is one of these.
+    /// Returns the key that a command increments, if that key is tracked.
     fn incremented(&self, command: &Reply) -> Note {
         let [name, key, ..] = command.elements() else { return None };
         let (name, key) = (name.to_string().to_uppercase(), key.to_string());
@@ -120,5 +120,5 @@ fn refusal_for(key: &str, before: u64) -> Option<&'static str> {
     }
 }
 
-/// For each command: its key, if it is an increment that matters.
+/// The key of a command, if the command increments a tracked key.
 type Note = Option<String>;

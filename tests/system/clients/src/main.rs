@@ -1,4 +1,4 @@
-//! `sunstar-clients`: what real clients of Redis get from three real nodes.
+//! `sunstar-clients` tests real Redis client libraries against three real nodes.
 //!
 //! ```text
 //!  redis-cli, redis-benchmark ──────────────────┐
@@ -8,9 +8,9 @@
 //!  losses ──orders──▶ the same programs ─▶ proxies that swallow answers
 //! ```
 //!
-//! All of it twice: with nodes that serve every slot, for clients that know no clusters, and with a
-//! cluster. The libraries, pinned by lock files, are fetched from their registries. Exit code 0: everybody
-//! was answered as by Redis, and nothing happened twice.
+//! All checks run twice: with forwarding nodes for plain clients, and in cluster mode. The libraries, pinned
+//! by lock files, are fetched from their registries. Exit code 0 means that all replies matched Redis and
+//! that no command ran twice.
 
 mod command_line;
 mod conversation;
@@ -77,7 +77,7 @@ fn main() -> ExitCode {
 }
 
 fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
-    // What a check has built is taken down as its stack unwinds.
+    // A failed check relies on unwinding to clean up.
     if cfg!(panic = "abort") {
         return Err(Trouble::Built);
     }
@@ -86,7 +86,7 @@ fn perform(arguments: &Arguments) -> Result<Tally, Trouble> {
         Against::Sunstar => {
             Testbed::locate(arguments.server.as_deref()).map_err(Trouble::NoServer)?
         }
-        // It only gives the servers of Redis a directory.
+        // This testbed only provides a directory for the Redis servers.
         Against::Redis => Testbed::new("redis-server"),
     };
     let is_wanted = |name: &str| {

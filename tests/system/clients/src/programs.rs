@@ -1,8 +1,8 @@
-//! Programs that have to be there, and what is said when one is not.
+//! Runs the required external programs, and reports missing ones.
 
 use std::process::{Command, ExitStatus};
 
-/// Why nothing can be checked.
+/// An error that prevents the checks from running.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
     #[error("build without --release: a check that fails must clean up")]
@@ -19,7 +19,7 @@ pub(crate) enum Trouble {
     NotRun { command: String, source: std::io::Error },
 }
 
-/// Programs, and what brings them; packages by Debian's names.
+/// The required programs and their sources, with Debian's package names.
 const PROGRAMS: [(&str, &str); 6] = [
     ("cargo", "Rust from https://rustup.rs"),
     ("node", "nodejs, 20 or newer"),
@@ -29,10 +29,10 @@ const PROGRAMS: [(&str, &str); 6] = [
     ("redis-cli", "redis-tools"),
 ];
 
-/// What the libraries for Node.js ask for.
+/// The oldest major version of Node.js that the libraries support.
 const NODE_MIN: u32 = 20;
 
-/// Demands all programs, before anything is begun. `redis`: a server of Redis instead of ours.
+/// Checks that all required programs exist, including `redis-server` if `redis` is set.
 ///
 /// # Errors
 /// For the first that is missing.
@@ -52,10 +52,10 @@ pub(crate) fn require(redis: bool) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Runs a program to its end: what it printed.
+/// Runs a program to completion, and returns its standard output.
 ///
 /// # Errors
-/// If it does not end well; with all it said.
+/// If the program fails. The error includes its output.
 pub(crate) fn run(command: &mut Command) -> Result<String, Trouble> {
     let (output, command) = (command.output(), format!("{command:?}"));
     let output = output.map_err(|source| Trouble::NotRun { command: command.clone(), source })?;

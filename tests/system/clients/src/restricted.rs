@@ -1,4 +1,4 @@
-//! TLS and a user with few rights, brought to nodes that are running.
+//! Enables TLS on running nodes, and creates a user with few permissions.
 
 use std::fs;
 use std::path::PathBuf;

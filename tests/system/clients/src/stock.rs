@@ -1,4 +1,4 @@
-//! Stock servers of Redis, as a control: what the clients' programs expect is what these answer.
+//! Runs real Redis servers as a control, to show that the test programs expect the right replies.
 
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
@@ -16,13 +16,13 @@ pub(crate) struct Redis {
     directory: TempDir,
 }
 
-/// One server, or three that are a cluster.
+/// Starts one Redis server, or a cluster of three.
 ///
 /// # Errors
 /// If they cannot be started.
 ///
 /// # Panics
-/// If they do not come to serve.
+/// If the servers do not become ready.
 pub(crate) fn start(testbed: &Testbed, layout: Layout) -> Result<Redis, Trouble> {
     let mut redis = Redis { servers: Vec::new(), directory: testbed.new_directory() };
     let count = if layout == Layout::Cluster { 3 } else { 1 };
@@ -65,7 +65,7 @@ impl Redis {
         server.args(["--port", &address.port().to_string(), "--save", "", "--dir"]).arg(&directory);
         if layout == Layout::Cluster {
             server.args(["--cluster-enabled", "yes"]);
-            // Its default is 10,000 higher, which nobody has reserved.
+            // The default bus port, 10,000 above the client port, is not reserved.
             server.args(["--cluster-port", &free_address().port().to_string()]);
         }
         let process = Process::spawn(server.stdin(Stdio::null()).stdout(Stdio::null()));

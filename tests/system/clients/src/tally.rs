@@ -1,21 +1,10 @@
-//! What did not go as by Redis.
+//! Collects the deviations from Redis.
 
 use std::fmt;
 
-/// Something that a client got, and that Redis would have answered otherwise; it is printed when made.
-#[derive(Debug)]
-pub(crate) struct Deviation(String);
-
-impl Deviation {
-    pub(crate) fn of(who: &str, what: &str) -> Self {
-        println!("  DEVIATION {who}: {what}");
-        Self(format!("{who}: {what}"))
-    }
-}
-
-/// All deviations; none: everything was right.
+/// The deviations found so far. Each is printed when it is added.
 #[derive(Debug, Default)]
-pub(crate) struct Tally(Vec<Deviation>);
+pub(crate) struct Tally(Vec<String>);
 
 impl Tally {
     pub(crate) fn is_clean(&self) -> bool {
@@ -23,17 +12,18 @@ impl Tally {
     }
 
     pub(crate) fn deviates(&mut self, who: &str, what: &str) {
-        self.0.push(Deviation::of(who, what));
+        println!("  DEVIATION {who}: {what}");
+        self.0.push(format!("{who}: {what}"));
     }
 
-    pub(crate) fn extend(&mut self, deviations: Vec<Deviation>) {
-        self.0.extend(deviations);
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
     }
 }
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} deviations from Redis", self.0.len())?;
-        self.0.iter().try_for_each(|Deviation(what)| write!(f, "\n  {what}"))
+        self.0.iter().try_for_each(|what| write!(f, "\n  {what}"))
     }
 }

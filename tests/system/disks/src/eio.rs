@@ -1,13 +1,13 @@
-//! A disk whose writes or flushes fail: the node stops at once, and says so; the others go on; nothing
-//! acknowledged is lost, and the node comes back on a disk that works. One whose reads fail at start:
-//! the node does not begin, and says what it could not read.
+//! Checks I/O errors. If writes or flushes fail, the node must stop at once and log why, the other nodes must
+//! continue, and the node must recover on a working disk without losing acknowledged data. If reads fail at
+//! startup, the node must not start, and must log the error.
 
 use std::path::{Path, PathBuf};
 
 use sunstar_disks::export::{Export, Failing};
 use sunstar_disks::filesystem::{self, Mounted};
 use sunstar_disks::loop_device::LoopDevice;
-use sunstar_disks::{DiskError, create_image, require};
+use sunstar_disks::{Result, create_image, require};
 use sunstar_test_appends::{append_during, assert_all_found, assert_appends_survive};
 use sunstar_testbed::Testbed;
 
@@ -23,8 +23,8 @@ const VICTIM: usize = 0;
 /// If the disk cannot be made.
 ///
 /// # Panics
-/// If a promise is broken.
-pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
+/// If the cluster violates a guarantee.
+pub(crate) fn check(testbed: &Testbed) -> Result<()> {
     require(&["losetup", "mkfs.ext4", "mount", "qemu-storage-daemon", "umount"])?;
     for failing in [Failing::Writes, Failing::Flushes] {
         one_disk_fails(testbed, failing)?;
@@ -35,14 +35,14 @@ pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn reads_fail_at_start(testbed: &Testbed) -> Result<(), DiskError> {
+fn reads_fail_at_start(testbed: &Testbed) -> Result<()> {
     let room = tempfile::Builder::new().prefix("eio-").tempdir().expect("room for an image");
     let disk = Disk::create(room.path())?;
     let mut cluster = start_on(testbed, [disk.mounted.directory()]);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, CLIENTS, |progress| progress.await_more("at first", 20));
     cluster.node(VICTIM).kill();
-    // Another mount: nothing of it is in the system's memory.
+    // Remounting empties the page cache.
     let mut disk = disk.replace(room.path())?;
     disk.export.break_down(Failing::Reads)?;
     cluster.node(VICTIM).start();
@@ -59,7 +59,7 @@ fn reads_fail_at_start(testbed: &Testbed) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn one_disk_fails(testbed: &Testbed, failing: Failing) -> Result<(), DiskError> {
+fn one_disk_fails(testbed: &Testbed, failing: Failing) -> Result<()> {
     let room = tempfile::Builder::new().prefix("eio-").tempdir().expect("room for an image");
     let made = Disk::create(room.path())?;
     let mounted_at = made.mounted.directory().to_path_buf();
@@ -88,13 +88,13 @@ fn assert_says_why(log: &str) {
 
 /// A file system on a disk that can be broken.
 struct Disk {
-    /// Dropped first.
+    /// The file system, which must be dropped before the export.
     mounted: Mounted,
     export: Export,
 }
 
 impl Disk {
-    fn create(room: &Path) -> Result<Self, DiskError> {
+    fn create(room: &Path) -> Result<Self> {
         create_image(&image(room), IMAGE_BYTES)?;
         let export = Export::start(room, &image(room), None)?;
         let device = LoopDevice::attach(export.file())?;
@@ -102,8 +102,8 @@ impl Disk {
         Ok(Self { mounted: Mounted::mount(device, &room.join("mounted"))?, export })
     }
 
-    /// The same bytes on a disk that works.
-    fn replace(self, room: &Path) -> Result<Self, DiskError> {
+    /// Mounts the same image through a new, working export.
+    fn replace(self, room: &Path) -> Result<Self> {
         let Self { mounted, export } = self;
         drop(mounted.unmount()?);
         drop(export);

@@ -1,4 +1,4 @@
-//! Disks that fill up: one node's, then everybody's.
+//! Checks full disks, first on one node and then on all.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use sunstar_client::blocking::Client;
 use sunstar_client::{ClientError, Options, Rejection};
 use sunstar_disks::filesystem::Mounted;
-use sunstar_disks::{DiskError, require};
+use sunstar_disks::{Result, require};
 use sunstar_test_appends::assert_appends_survive;
 use sunstar_testbed::{Cluster, Testbed, wait_until};
 
 use crate::start_on;
 
-/// Some segments fit.
+/// The size of a disk: enough for a few log segments.
 const IMAGE_BYTES: u64 = 192 << 20;
-/// So large that some hundred go beyond a segment, of which these nodes have the smallest there are.
+/// The size of a value. A few hundred overflow a log segment of the minimum size, which these nodes use.
 const VALUE_BYTES: usize = 256 << 10;
 const CLIENTS: usize = 8;
 /// The node that is the only one with a full disk, by position.
@@ -26,8 +26,8 @@ const VICTIM: usize = 0;
 /// If a disk cannot be made.
 ///
 /// # Panics
-/// If a promise is broken.
-pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
+/// If the cluster violates a guarantee.
+pub(crate) fn check(testbed: &Testbed) -> Result<()> {
     require(&["losetup", "mkfs.ext4", "mount", "umount"])?;
     one_disk_is_full(testbed)?;
     println!("one disk was full: the others went on, it healed, nothing was lost");
@@ -40,7 +40,7 @@ pub(crate) fn check(testbed: &Testbed) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn one_disk_is_full(testbed: &Testbed) -> Result<(), DiskError> {
+fn one_disk_is_full(testbed: &Testbed) -> Result<()> {
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
     let mut cluster = start_on(testbed, [disk.directory()]);
@@ -65,8 +65,8 @@ fn one_disk_is_full(testbed: &Testbed) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Who another node is, must be noted on the disk before it is believed.
-fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskError> {
+/// A node must persist a peer's new incarnation before it accepts that peer.
+fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<()> {
     const LOST: usize = 2;
     let room = room();
     let disk = small_disk(room.path(), "n1")?;
@@ -103,7 +103,7 @@ fn a_node_is_replaced_beside_a_full_disk(testbed: &Testbed) -> Result<(), DiskEr
     Ok(())
 }
 
-fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
+fn all_disks_are_full(testbed: &Testbed) -> Result<()> {
     let room = room();
     let disks = ["n1", "n2", "n3"].map(|name| small_disk(room.path(), name));
     let disks: Vec<_> = disks.into_iter().collect::<Result<_, _>>()?;
@@ -124,7 +124,7 @@ fn all_disks_are_full(testbed: &Testbed) -> Result<(), DiskError> {
         cluster.node(position).restart();
         cluster.await_leader_of_each();
     }
-    // What the old client sends first goes into dead connections, and stays in doubt.
+    // The old client would write to dead connections first, and get unknown outcomes.
     writer.client = connect(&cluster.targets());
     wait_until("writes are refused after restarts", || writer.write() == Err(Rejection::DiskFull));
     writer.assert_all_found();
@@ -151,7 +151,7 @@ fn room() -> tempfile::TempDir {
     tempfile::Builder::new().prefix("enospc-").tempdir().expect("room for images")
 }
 
-fn small_disk(room: &Path, name: &str) -> Result<Mounted, DiskError> {
+fn small_disk(room: &Path, name: &str) -> Result<Mounted> {
     Mounted::create(&room.join(format!("{name}.image")), IMAGE_BYTES, &room.join(name))
 }
 
@@ -196,7 +196,7 @@ fn connect(targets: &[String]) -> Client {
     Client::connect(targets, Options::default()).expect("a cluster that serves")
 }
 
-/// A file that takes all the room there is.
+/// A file that occupies all free disk space.
 struct Ballast {
     path: PathBuf,
     file: File,
@@ -211,7 +211,7 @@ impl Ballast {
         ballast
     }
 
-    /// Takes what room there is by now. Returns whether there was any.
+    /// Occupies any space that has become free, and returns whether there was some.
     fn grow(&mut self) -> bool {
         let size = |file: &File| file.metadata().expect("it is open").len();
         let before = size(&self.file);

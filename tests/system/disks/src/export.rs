@@ -1,4 +1,4 @@
-//! An image behind qemu's block layer, as a file that can be made a loop device of.
+//! Exports a disk image through qemu's block layer, as a file that can back a loop device.
 //!
 //! The daemon's graph, which [`Export::break_down`] changes while it is used:
 //!
@@ -17,7 +17,7 @@ use sunstar_testbed::Process;
 use sunstar_testbed::wait::{TIMEOUT, poll};
 
 use super::qmp::Qmp;
-use super::{DiskError, at, programs};
+use super::{DiskError, Result, at, programs};
 
 /// Which requests of a broken disk fail, all with EIO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,23 +30,13 @@ pub enum Failing {
     Flushes,
 }
 
-impl Failing {
-    fn io_type(self) -> &'static str {
-        match self {
-            Self::Reads => "read",
-            Self::Writes => "write",
-            Self::Flushes => "flush",
-        }
-    }
-}
-
 /// A running storage daemon; ended when dropped.
 #[derive(Debug)]
 pub struct Export {
     process: Process,
     qmp: Qmp,
     file: PathBuf,
-    /// The node below "top" while the disk is whole.
+    /// The qemu block node below "top" while the disk works.
     whole: &'static str,
 }
 
@@ -57,11 +47,7 @@ impl Export {
     ///
     /// # Errors
     /// If the daemon cannot be started or does not export.
-    pub fn start(
-        directory: &Path,
-        image: &Path,
-        write_log: Option<&Path>,
-    ) -> Result<Self, DiskError> {
+    pub fn start(directory: &Path, image: &Path, write_log: Option<&Path>) -> Result<Self> {
         let file = directory.join("device");
         let socket = directory.join("daemon.sock");
         let log_path = directory.join("daemon.log");
@@ -70,13 +56,11 @@ impl Export {
         File::create(&log_path).map_err(at("create", &log_path))?;
         let whole = if write_log.is_some() { "logged" } else { "image" };
         let nodes = nodes(image, write_log, whole);
+        let chardev = format!("socket,id=qmp,path={},server=on,wait=off", socket.display());
         let mut daemon = Command::new(programs::find("qemu-storage-daemon")?);
         daemon
             .args(nodes.iter().flat_map(|node| ["--blockdev".to_owned(), node.to_string()]))
-            .args([
-                "--chardev".to_owned(),
-                format!("socket,id=qmp,path={},server=on,wait=off", socket.display()),
-            ])
+            .args(["--chardev", &chardev])
             .args(["--monitor", "chardev=qmp"])
             .args(["--export".to_owned(), export_of(&file)]);
         let process = Process::spawn_logged(&mut daemon, &log_path);
@@ -97,15 +81,15 @@ impl Export {
     ///
     /// # Errors
     /// If the daemon refuses.
-    pub fn break_down(&mut self, failing: Failing) -> Result<(), DiskError> {
+    pub fn break_down(&mut self, failing: Failing) -> Result<()> {
         self.qmp.execute("blockdev-add", &broken(failing, self.whole))?;
         let top = json!({ "driver": "raw", "node-name": "top", "file": "broken" });
         self.qmp.execute("blockdev-reopen", &json!({ "options": [top] }))?;
         Ok(())
     }
 
-    /// Whether the file shows the image.
-    fn check_exported(&self, log: &Path) -> Result<(), DiskError> {
+    /// Fails unless the FUSE export is mounted.
+    fn check_exported(&self, log: &Path) -> Result<()> {
         let metadata = std::fs::metadata(&self.file).map_err(at("look at", &self.file))?;
         let parent = self.file.parent().map(std::fs::metadata);
         let outside = parent.and_then(Result::ok).map(|parent| parent.dev());
@@ -119,7 +103,7 @@ impl Export {
 
 impl Drop for Export {
     fn drop(&mut self) {
-        // Asked nicely it unmounts the file and finishes its log.
+        // On `quit`, the daemon unmounts the file and finishes its log.
         if self.qmp.execute("quit", &json!({})).is_ok() {
             poll(TIMEOUT, || self.process.exit_status());
         }
@@ -143,8 +127,13 @@ fn file_node(name: &str, path: &Path) -> Value {
 }
 
 fn broken(failing: Failing, below: &str) -> Value {
+    let io_type = match failing {
+        Failing::Reads => "read",
+        Failing::Writes => "write",
+        Failing::Flushes => "flush",
+    };
     let error = json!({
-        "event": "none", "iotype": failing.io_type(), "errno": 5, "once": false, "immediately": true,
+        "event": "none", "iotype": io_type, "errno": 5, "once": false, "immediately": true,
     });
     json!({ "driver": "blkdebug", "node-name": "broken", "image": below, "inject-error": [error] })
 }

@@ -1,4 +1,4 @@
-//! ext4 on a block device.
+//! Creates and mounts ext4 on a block device.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -7,13 +7,13 @@ use std::time::Duration;
 use sunstar_testbed::wait::poll;
 
 use super::loop_device::LoopDevice;
-use super::{DiskError, at, create_image, programs};
+use super::{Result, at, create_image, programs};
 
 /// A mounted file system; unmounted when dropped, its device detached after it.
 #[derive(Debug)]
 pub struct Mounted {
     directory: PathBuf,
-    /// Nothing once it was taken out.
+    /// The device; `None` after `unmount`.
     device: Option<LoopDevice>,
 }
 
@@ -21,7 +21,7 @@ pub struct Mounted {
 ///
 /// # Errors
 /// If it fails.
-pub fn format(device: &LoopDevice) -> Result<(), DiskError> {
+pub fn format(device: &LoopDevice) -> Result<()> {
     let options = ["-q", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0"];
     let arguments: Vec<_> =
         options.iter().map(OsStr::new).chain([device.path().as_os_str()]).collect();
@@ -33,7 +33,7 @@ impl Mounted {
     ///
     /// # Errors
     /// If any step fails.
-    pub fn create(image: &Path, bytes: u64, directory: &Path) -> Result<Self, DiskError> {
+    pub fn create(image: &Path, bytes: u64, directory: &Path) -> Result<Self> {
         create_image(image, bytes)?;
         let device = LoopDevice::attach(image)?;
         format(&device)?;
@@ -49,13 +49,13 @@ impl Mounted {
     ///
     /// # Errors
     /// If it fails; the device is detached then.
-    pub fn mount(device: LoopDevice, directory: &Path) -> Result<Self, DiskError> {
+    pub fn mount(device: LoopDevice, directory: &Path) -> Result<Self> {
         std::fs::create_dir_all(directory).map_err(at("create", directory))?;
         programs::run("mount", &[device.path(), directory])?;
         Ok(Self { directory: directory.into(), device: Some(device) })
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -64,7 +64,7 @@ impl Mounted {
     ///
     /// # Errors
     /// If it is in use.
-    pub fn unmount(mut self) -> Result<LoopDevice, DiskError> {
+    pub fn unmount(mut self) -> Result<LoopDevice> {
         unmount(&self.directory)?;
         Ok(self.device.take().expect("only taken here"))
     }
@@ -83,11 +83,11 @@ impl Drop for Mounted {
 
 /// Unmounts what is mounted at `directory`, once nobody uses it.
 ///
-/// A killed process is gone before its `io_uring` is: that one holds its files for a moment.
+/// A killed process's `io_uring` outlives it and keeps its files open for a moment.
 ///
 /// # Errors
 /// If somebody uses it for long.
-pub fn unmount(directory: &Path) -> Result<(), DiskError> {
+pub fn unmount(directory: &Path) -> Result<()> {
     let attempt = || programs::run("umount", &[directory]).map(drop);
     poll(BUSY_TIMEOUT, || attempt().ok()).map_or_else(attempt, Ok)
 }

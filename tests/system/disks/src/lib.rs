@@ -1,4 +1,4 @@
-//! Block devices that can be filled, watched and broken, out of files.
+//! File-backed block devices that tests can fill, record and make fail.
 //!
 //! ```text
 //!  a node's data directory
@@ -14,11 +14,11 @@
 //!  the image, a sparse file
 //! ```
 //!
-//! So the server's own direct I/O through `io_uring` is what is tested: the kernel, the file system and
-//! the flushes are those of any machine, only the bottom is ours.
+//! This tests the server's real direct I/O through `io_uring`. The kernel, the file system and the flushes
+//! are real, and only the lowest layer is simulated.
 //!
-//! All of it needs root, and is taken down again when the values are dropped, in the order of
-//! their declaration, last first: nodes before mounts, mounts before devices, devices before exports.
+//! Everything here needs root, and is cleaned up on drop, in reverse order of declaration: nodes before
+//! mounts, mounts before devices, devices before exports.
 
 pub mod export;
 pub mod filesystem;
@@ -32,38 +32,41 @@ use std::path::{Path, PathBuf};
 
 pub use programs::{require, require_root};
 
+/// The result of an operation on a disk.
+pub type Result<T, E = DiskError> = std::result::Result<T, E>;
+
 /// Why a disk could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// A program is not installed.
     #[error("`{program}` is missing: install the package {package} (Debian's name)")]
     Missing {
-        /// Its name.
+        /// The program's name.
         program: &'static str,
-        /// What brings it.
+        /// The Debian package that provides the program.
         package: &'static str,
     },
     /// Mounts and loop devices are for root.
     #[error("loop devices and mounts need root: run this as root")]
     NotRoot,
-    /// A program said no.
+    /// An external program failed.
     #[error("`{command}` failed ({status}): {said}")]
     Command {
         /// The program and its arguments.
         command: String,
-        /// How it ended.
+        /// The program's exit status.
         status: std::process::ExitStatus,
-        /// What it printed.
+        /// The program's output.
         said: String,
     },
-    /// The system said no.
+    /// A system call failed.
     #[error("cannot {action} `{}`: {source}", path.display())]
     Io {
-        /// What was attempted.
+        /// The attempted action.
         action: &'static str,
-        /// On what.
+        /// The affected path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The storage daemon does not do what it should.
@@ -75,7 +78,7 @@ pub enum DiskError {
 ///
 /// # Errors
 /// If the file system refuses.
-pub fn create_image(path: &Path, bytes: u64) -> Result<(), DiskError> {
+pub fn create_image(path: &Path, bytes: u64) -> Result<()> {
     std::fs::File::create(path)
         .and_then(|file| file.set_len(bytes))
         .map_err(at("create the image", path))

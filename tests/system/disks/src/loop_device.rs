@@ -1,4 +1,4 @@
-//! A file as a block device.
+//! Attaches a file as a loop device.
 //!
 //! The loop driver writes to the file buffered, not directly. Under an image that is an ordinary file
 //! this changes nothing, since a flush of the device syncs the file. Under an [`crate::export`] it is
@@ -9,7 +9,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::{DiskError, at, programs};
+use super::{Result, at, programs};
 
 /// A block device over a file; detached when dropped.
 #[derive(Debug)]
@@ -22,17 +22,17 @@ impl LoopDevice {
     ///
     /// # Errors
     /// If there is no free device or the file cannot be used.
-    pub fn attach(file: &Path) -> Result<Self, DiskError> {
+    pub fn attach(file: &Path) -> Result<Self> {
         let arguments = [OsStr::new("--find"), OsStr::new("--show"), file.as_os_str()];
         let said = programs::run("losetup", &arguments)?;
         Ok(Self { path: said.trim().into() })
     }
 
-    /// Has the kernel read far ahead: each request waits for a thread that takes turns with all others.
+    /// Sets the read-ahead. A large one helps, because each request waits for a thread to be scheduled.
     ///
     /// # Errors
     /// If the device has no such setting.
-    pub fn read_ahead(&self, kib: u32) -> Result<(), DiskError> {
+    pub fn read_ahead(&self, kib: u32) -> Result<()> {
         let name = self.path.file_name().unwrap_or_default();
         let setting = Path::new("/sys/block").join(name).join("queue/read_ahead_kb");
         std::fs::write(&setting, kib.to_string()).map_err(at("write", &setting))

@@ -1,7 +1,7 @@
-//! `sunstar-disks`: what real nodes do on real disks that are full or fail.
+//! `sunstar-disks` checks real nodes on disks that are full or fail.
 //!
-//! Each command is one check; it exits 0 if all that is promised was kept, and says what was not
-//! otherwise. The server's binary is the one beside this program, or the one that `--server` names.
+//! Each subcommand is one check. It exits with 0 if all guarantees held, and otherwise prints the violation.
+//! It uses the server binary beside this program, or the one that `--server` names.
 
 mod crash_images;
 mod eio;
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
 }
 
 fn perform(check: &Check, server: Option<&Path>) -> Result<(), Box<dyn Error>> {
-    // What a check has built is taken down as its stack unwinds.
+    // A failed check relies on unwinding to clean up.
     if cfg!(panic = "abort") {
         return Err("build without --release: a check that fails must clean up".into());
     }

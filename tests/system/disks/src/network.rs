@@ -1,4 +1,4 @@
-//! A loopback of its own: the same addresses once more, for other processes.
+//! Network namespaces, which let several clusters use the same loopback addresses.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::{DiskError, at, programs};
+use super::{Result, at, programs};
 
 /// A network namespace with a loopback; gone when dropped and left by all.
 #[derive(Debug)]
@@ -15,32 +15,32 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes one of this name, which no other has.
+    /// Creates a namespace. `name` must be unique.
     ///
     /// # Errors
-    /// If the system refuses.
-    pub fn create(name: &str) -> Result<Self, DiskError> {
+    /// If a system operation fails.
+    pub fn create(name: &str) -> Result<Self> {
         programs::run("ip", &["netns", "add", name])?;
         let network = Self { name: name.to_owned() };
         programs::run("ip", &["-n", name, "link", "set", "lo", "up"])?;
         Ok(network)
     }
 
-    /// What it is called, for `ip netns`.
+    /// Returns the namespace's name for `ip netns`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where the kernel shows it.
+    /// Returns the namespace's path under `/run/netns`.
     pub fn path(&self) -> PathBuf {
         Path::new("/run/netns").join(&self.name)
     }
 
-    /// From now on the calling thread is in it, with what it connects and the processes it starts.
+    /// Moves the calling thread into the namespace, with its future connections and child processes.
     ///
     /// # Errors
-    /// If the system refuses.
-    pub fn enter(&self) -> Result<(), DiskError> {
+    /// If a system operation fails.
+    pub fn enter(&self) -> Result<()> {
         let path = self.path();
         let namespace = File::open(&path).map_err(at("open", &path))?;
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))

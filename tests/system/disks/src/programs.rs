@@ -1,10 +1,10 @@
-//! Programs that make disks, and what is said when one is missing.
+//! Finds and runs the external programs that set up disks, and reports missing ones.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::DiskError;
+use super::{DiskError, Result};
 
 /// Programs of this crate and the Debian packages that bring them.
 const PACKAGES: [(&str, &str); 8] = [
@@ -18,22 +18,22 @@ const PACKAGES: [(&str, &str); 8] = [
     ("umount", "mount"),
 ];
 
-/// Demands root.
+/// Checks that this process runs as root.
 ///
 /// # Errors
 /// [`DiskError::NotRoot`].
-pub fn require_root() -> Result<(), DiskError> {
+pub fn require_root() -> Result<()> {
     if rustix::process::geteuid().is_root() { Ok(()) } else { Err(DiskError::NotRoot) }
 }
 
-/// Demands that all these programs are there: before anything is begun.
+/// Checks that all `programs` are installed.
 ///
 /// # Errors
 /// [`DiskError::Missing`] for the first that is not.
 ///
 /// # Panics
 /// If a program is not one of this crate's.
-pub fn require(programs: &[&str]) -> Result<(), DiskError> {
+pub fn require(programs: &[&str]) -> Result<()> {
     programs.iter().try_for_each(|program| find(program).map(drop))
 }
 
@@ -41,7 +41,7 @@ pub fn require(programs: &[&str]) -> Result<(), DiskError> {
 ///
 /// # Errors
 /// If it is missing or fails.
-pub fn run<A: AsRef<OsStr>>(program: &str, arguments: &[A]) -> Result<String, DiskError> {
+pub fn run<A: AsRef<OsStr>>(program: &str, arguments: &[A]) -> Result<String> {
     let path = find(program)?;
     let mut command = Command::new(&path);
     command.args(arguments);
@@ -55,11 +55,11 @@ pub fn run<A: AsRef<OsStr>>(program: &str, arguments: &[A]) -> Result<String, Di
     }
 }
 
-/// Where libfaketime is, which stands between a process and the kernel's clocks: where Debian and others put it.
+/// Finds libfaketime in the usual library directories.
 ///
 /// # Errors
 /// [`DiskError::Missing`].
-pub fn faketime_library() -> Result<PathBuf, DiskError> {
+pub fn faketime_library() -> Result<PathBuf> {
     const NAME: &str = "faketime/libfaketimeMT.so.1";
     let folders = ["/usr/lib", "/usr/lib64", "/usr/local/lib"].map(PathBuf::from);
     let triples = std::fs::read_dir("/usr/lib").into_iter().flatten();
@@ -69,8 +69,8 @@ pub fn faketime_library() -> Result<PathBuf, DiskError> {
     found.find(|path| path.is_file()).ok_or(missing)
 }
 
-/// Where a program is: also where only root's `PATH` looks.
-pub(super) fn find(program: &str) -> Result<PathBuf, DiskError> {
+/// Finds a program on `PATH` or in the `sbin` directories.
+pub(super) fn find(program: &str) -> Result<PathBuf> {
     let (program, package) =
         PACKAGES.into_iter().find(|(name, _)| *name == program).expect("a program of the table");
     let path = std::env::var_os("PATH").unwrap_or_default();

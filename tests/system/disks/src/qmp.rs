@@ -1,4 +1,4 @@
-//! The storage daemon's control socket: one JSON object a line, commands answered in order.
+//! A client for the storage daemon's control socket (QMP): one JSON object per line, answered in order.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use sunstar_testbed::Process;
 use sunstar_testbed::wait::{TIMEOUT, poll};
 
-use super::DiskError;
+use super::{DiskError, Result};
 
 /// How long the daemon may take to answer.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -25,11 +25,7 @@ impl Qmp {
     ///
     /// # Errors
     /// If it ends or does not listen in time.
-    pub(super) fn connect(
-        socket: &Path,
-        daemon: &mut Process,
-        log: &Path,
-    ) -> Result<Self, DiskError> {
+    pub(super) fn connect(socket: &Path, daemon: &mut Process, log: &Path) -> Result<Self> {
         let stream = await_socket(socket, daemon, log)?;
         failed(stream.set_read_timeout(Some(PATIENCE)))?;
         let mut qmp = Self { stream: BufReader::new(stream) };
@@ -38,11 +34,11 @@ impl Qmp {
         Ok(qmp)
     }
 
-    /// Has a command executed.
+    /// Executes a command, and waits for its result.
     ///
     /// # Errors
     /// If the daemon refuses or is gone.
-    pub(super) fn execute(&mut self, command: &str, arguments: &Value) -> Result<(), DiskError> {
+    pub(super) fn execute(&mut self, command: &str, arguments: &Value) -> Result<()> {
         let line = json!({ "execute": command, "arguments": arguments }).to_string();
         failed(writeln!(self.stream.get_mut(), "{line}"))?;
         loop {
@@ -50,14 +46,14 @@ impl Qmp {
             if let Some(error) = answer.get("error") {
                 return Err(DiskError::Daemon(format!("{line}: {error}")));
             }
-            // Events come in between.
+            // Events may arrive before the result.
             if answer.get("return").is_some() {
                 return Ok(());
             }
         }
     }
 
-    fn read(&mut self) -> Result<Value, DiskError> {
+    fn read(&mut self) -> Result<Value> {
         let mut line = String::new();
         failed(self.stream.read_line(&mut line))?;
         serde_json::from_str(&line)
@@ -65,7 +61,7 @@ impl Qmp {
     }
 }
 
-fn await_socket(socket: &Path, daemon: &mut Process, log: &Path) -> Result<UnixStream, DiskError> {
+fn await_socket(socket: &Path, daemon: &mut Process, log: &Path) -> Result<UnixStream> {
     let said = || std::fs::read_to_string(log).unwrap_or_default();
     let outcome = poll(TIMEOUT, || match UnixStream::connect(socket) {
         Ok(stream) => Some(Ok(stream)),
@@ -75,6 +71,6 @@ fn await_socket(socket: &Path, daemon: &mut Process, log: &Path) -> Result<UnixS
     outcome.map_err(|why| DiskError::Daemon(format!("{why}: {}", said())))
 }
 
-fn failed<T>(result: std::io::Result<T>) -> Result<T, DiskError> {
+fn failed<T>(result: std::io::Result<T>) -> Result<T> {
     result.map_err(|error| DiskError::Daemon(error.to_string()))
 }

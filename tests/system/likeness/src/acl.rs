@@ -1,4 +1,4 @@
-//! Users made of random rules: how they are described, what they may do, and what is logged.
+//! Compares ACL users built from random rules: their descriptions, permissions and log entries.
 
 use std::collections::BTreeSet;
 
@@ -10,78 +10,26 @@ use crate::reply::{bulk, elements};
 use crate::report::Report;
 use crate::servers::{Result, Servers};
 
-const RULES: &[&str] = &[
-    "on",
-    "OFF",
-    ">a",
-    ">b",
-    "<a",
-    "nopass",
-    "resetpass",
-    "reset",
-    "skip-sanitize-payload",
-    "sanitize-payload",
-    "#ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb",
-    "#12",
-    "!12",
-    "!ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb",
-    "~*",
-    "allkeys",
-    "resetkeys",
-    "~{t}a",
-    "~{t}[ab]",
-    "%R~{t}*",
-    "%W~{t}*",
-    "%w~{t}c",
-    "%RW~{t}d",
-    "%R~*",
-    "%X~a",
-    "~a b",
-    "&*",
-    "&news",
-    "allchannels",
-    "resetchannels",
-    "+@all",
-    "+@all",
-    "-@all",
-    "allcommands",
-    "nocommands",
-    "+@read",
-    "+@write",
-    "-@write",
-    "+@STRING",
-    "-@fast",
-    "+@keyspace",
-    "-@dangerous",
-    "+@connection",
-    "-@bitmap",
-    "+@nosuch",
-    "+get",
-    "-SET",
-    "+set",
-    "+eval",
-    "+nosuch",
-    "+client",
-    "-client|id",
-    "+config|get",
-    "-config",
-    "+config|nosuch",
-    "+select|0",
-    "-select|0",
-    "+get|",
-    "+config|get|x",
-    "(+@write ~{t}b)",
-    "(+@all %R~*)",
-    "(+get",
-    "~{t}e)",
-    "()",
-    "(on)",
-    "clearselectors",
-    "",
-    "nosuch",
+/// Valid and invalid rules for `ACL SETUSER`, with related ones in a row.
+const RULES: &[&[&str]] = &[
+    &["on", "OFF", ">a", ">b", "<a", "nopass", "resetpass", "reset"],
+    &["skip-sanitize-payload", "sanitize-payload"],
+    &["#ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb", "#12"],
+    &["!12", "!ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"],
+    &["~*", "allkeys", "resetkeys", "~{t}a", "~{t}[ab]"],
+    &["%R~{t}*", "%W~{t}*", "%w~{t}c", "%RW~{t}d", "%R~*", "%X~a", "~a b"],
+    &["&*", "&news", "allchannels", "resetchannels"],
+    &["+@all", "+@all", "-@all", "allcommands", "nocommands"],
+    &["+@read", "+@write", "-@write", "+@STRING", "-@fast"],
+    &["+@keyspace", "-@dangerous", "+@connection", "-@bitmap", "+@nosuch"],
+    &["+get", "-SET", "+set", "+eval", "+nosuch"],
+    &["+client", "-client|id", "+config|get", "-config", "+config|nosuch"],
+    &["+select|0", "-select|0", "+get|", "+config|get|x"],
+    &["(+@write ~{t}b)", "(+@all %R~*)", "(+get", "~{t}e)", "()", "(on)", "clearselectors"],
+    &["", "nosuch"],
 ];
 
-/// Each line gets the same reply from both. Refusals that are logged come first.
+/// Commands to which both servers must reply alike. Rejections that are logged come first.
 const SESSION: &str = "ACL LOG RESET;ACL SETUSER w on >pw +get +acl +multi +exec +discard ~a;AUTH pw;AUTH w no;AUTH w pw x;\
     HELLO 3 AUTH w no;HELLO 3 AUTH w;AUTH w pw;ACL WHOAMI;GET a;GET b;GET b;SET a 1;CONFIG GET x;MULTI;GET b;EXEC;\
     ACL LOG x;ACL LOG 0;ACL LOG -1;ACL LOG 1 2;ACL GENPASS 0;ACL GENPASS 4097;ACL GENPASS x;ACL DELUSER default;\
@@ -118,7 +66,7 @@ pub(crate) fn compare(
 }
 
 impl Comparison<'_> {
-    /// Of the commands that both have, each category holds the same.
+    /// Compares the members of each ACL category, among the commands that both servers have.
     fn categories(&mut self) -> Result<()> {
         let common = &self.node.names()? & &self.redis.names()?;
         let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
@@ -137,10 +85,10 @@ impl Comparison<'_> {
     }
 
     fn user(&mut self, rng: &mut Rng, grammar: &mut Grammar) -> Result<()> {
-        let mut lines = Vec::new();
+        let (rules, mut lines) = (RULES.concat(), Vec::new());
         for _ in 0..3 {
             let mut line = words("ACL SETUSER u");
-            line.extend((0..rng.usize(..6)).map(|_| RULES[rng.usize(..RULES.len())].into()));
+            line.extend((0..rng.usize(..6)).map(|_| rules[rng.usize(..rules.len())].into()));
             lines.push(line);
         }
         let before = lines.iter().map(|line| text_of(line)).collect::<Vec<_>>().join(" | ");
@@ -164,7 +112,7 @@ impl Comparison<'_> {
         Ok(elements(&keys).into_iter().any(|key| bulk(key) == Some(b"")))
     }
 
-    /// Whether both reply alike, in what `essence` keeps.
+    /// Sends `line` to both servers, and returns whether the replies are equal after `essence` is applied.
     fn ask(
         &mut self,
         line: &[Vec<u8>],
@@ -175,10 +123,9 @@ impl Comparison<'_> {
             .map(|replies| essence(&String::from_utf8_lossy(&replies[0])));
         self.compared += 1;
         if ours != theirs {
-            let first = format!(
-                "  after {before}\n  {}\n  sunstar: {ours:?}\n  redis:   {theirs:?}",
-                text_of(line)
-            );
+            let text = text_of(line);
+            let first =
+                format!("  after {before}\n  {text}\n  sunstar: {ours:?}\n  redis:   {theirs:?}");
             let kind = text_of(&line[..line.len().min(4)]);
             self.report.add_difference(kind, first);
         }
@@ -188,12 +135,7 @@ impl Comparison<'_> {
 
 fn without_times_and_clients(log: &str) -> String {
     let lines: Vec<_> = log.lines().filter(|line| !line.starts_with(['*', '$'])).collect();
-    let is_stable = |name| {
-        !["age-seconds", "client-info", "timestamp-created", "timestamp-last-updated"]
-            .contains(&name)
-    };
-    lines
-        .chunks(2)
-        .map(|field| if is_stable(field[0]) { field.join("=") } else { field[0].into() } + " ")
-        .collect()
+    let varying = ["age-seconds", "client-info", "timestamp-created", "timestamp-last-updated"];
+    let stable = lines.chunks(2).map(|it| if varying.contains(&it[0]) { &it[..1] } else { it });
+    stable.map(|field| field.join("=") + " ").collect()
 }

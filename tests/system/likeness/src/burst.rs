@@ -1,4 +1,4 @@
-//! A pipeline of commands, sent to the node and then to Redis, and judged command by command.
+//! Sends a pipeline to the node and then to Redis, and compares the replies command by command.
 //!
 //! Some replies cannot be judged by Redis' reply alone: `TTL` hides the milliseconds, and `DBSIZE` counts keys that are
 //! due. Redis therefore also gets [`Probe`]s. The commands of a transaction are judged by their parts of `EXEC`'s reply.
@@ -24,21 +24,21 @@ pub(crate) struct Pair {
     pub(crate) catalogue: Catalogue,
 }
 
-/// What a server made of one command.
+/// The outcome of one command on one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome<'a> {
-    /// Its reply, which may be `QUEUED` and no more.
+    /// The command's reply, which may be just `QUEUED`.
     Alone(&'a [u8]),
-    /// It ran in the transaction between the commands at these positions.
+    /// The command ran in the transaction between these positions.
     Within { reply: &'a [u8], multi: usize, exec: usize },
-    /// It is an `EXEC` with one reply for each command.
+    /// The command is an `EXEC` with one reply per queued command.
     Executed(&'a [u8]),
 }
 
 /// A command for Redis.
 struct Request {
     line: Line,
-    /// The position of the command of the burst that it is, or is a probe for.
+    /// The pipeline position of this command, or of the command that it probes.
     of: usize,
     is_probe: bool,
 }

@@ -1,4 +1,4 @@
-//! Commands on keys of every type, beside Redis or Valkey.
+//! Compares commands on keys of every type with Redis or Valkey.
 //!
 //! A round fills the same keys on both servers, sends random commands, and reads everything back. Rounds alternate
 //! between RESP2 and RESP3.

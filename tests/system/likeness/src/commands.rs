@@ -1,4 +1,4 @@
-//! What `COMMAND` says of every command that both servers have, and of the keys in malformed ones.
+//! Compares the `COMMAND` metadata of all common commands, and key extraction from malformed ones.
 
 use fastrand::Rng;
 
@@ -10,7 +10,7 @@ use crate::reference::Reference;
 use crate::report::Report;
 use crate::servers::Result;
 
-/// Words that move keys: options, and counts that are right, wrong, or right only to C's `atoi`.
+/// Words that shift key positions: options, and counts that are valid, invalid, or valid only to C's `atoi`.
 const MISTAKES: &[&str] = &[
     "STORE",
     "storedist",
@@ -54,7 +54,7 @@ pub(crate) fn compare(pair: &mut Pair, seed: u64, count: usize, report: &mut Rep
             let question = if rng.bool() { "COMMAND GETKEYS" } else { "COMMAND GETKEYSANDFLAGS" };
             lines.push([words(question), damaged(command, &mut rng)].concat());
         }
-        // One by one, so that a difference hides no other.
+        // Each command is compared separately, so that one difference hides no other.
         for line in lines {
             pair.compare(&[line], report)?;
         }
@@ -63,7 +63,7 @@ pub(crate) fn compare(pair: &mut Pair, seed: u64, count: usize, report: &mut Rep
     Ok(())
 }
 
-/// With up to three words removed, added or replaced.
+/// Returns the command with up to three words removed, added or replaced.
 fn damaged(mut command: Line, rng: &mut Rng) -> Line {
     for _ in 0..rng.u8(..4) {
         let (at, word) = (rng.usize(1..=command.len()), MISTAKES[rng.usize(..MISTAKES.len())]);

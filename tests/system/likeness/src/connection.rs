@@ -1,4 +1,4 @@
-//! A connection that hands replies over as they came.
+//! A RESP connection that returns the raw bytes of replies.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -15,11 +15,11 @@ pub(crate) type Line = Vec<Vec<u8>>;
 #[derive(Debug)]
 pub(crate) struct Connection {
     inner: resp::Connection,
-    /// Keys lose their tag on the way to the server, so that they lie in several slots, and get it back in replies.
+    /// Whether hash tags are replaced in requests, to spread keys over slots, and restored in replies.
     is_untagged: bool,
 }
 
-/// The tag of all keys, and what stands in its place.
+/// The hash tag of all keys, and its replacement.
 const TAGS: [&[u8]; 2] = [b"{t}", b"(t)"];
 
 impl Connection {
@@ -72,12 +72,9 @@ pub(crate) fn words(line: &str) -> Line {
 }
 
 pub(crate) fn text_of(line: &[Vec<u8>]) -> String {
-    let words: Vec<String> = line
-        .iter()
-        .map(|word| {
-            let text = word.escape_ascii().to_string();
-            if text.is_empty() || text.contains(' ') { format!("\"{text}\"") } else { text }
-        })
-        .collect();
-    words.join(" ")
+    let quoted = |word: &Vec<u8>| {
+        let text = word.escape_ascii().to_string();
+        if text.is_empty() || text.contains(' ') { format!("\"{text}\"") } else { text }
+    };
+    line.iter().map(quoted).collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,4 @@
-//! Whether the node has the commands and options that `COMMAND DOCS` of the other server lists.
+//! Checks that the node has the commands and options in the reference server's `COMMAND DOCS`.
 //!
 //! Libraries choose commands by the version that a node reports, so all of Redis 7.4 counts. Of Redis 8 and Valkey 9, only
 //! commands on the types that Sunstar has do.

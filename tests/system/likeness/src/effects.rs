@@ -1,5 +1,5 @@
-//! Commands on several keys, by themselves and in transactions and scripts: their replies, keyspace events and
-//! invalidations. Some values are large, because across groups those take other ways than small ones.
+//! Compares the replies, keyspace events and invalidations of multi-key commands, alone and in transactions
+//! and scripts. Some values are large, because those take other code paths across groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,13 +35,13 @@ const KEYS_OF_A_KIND: u8 = 3;
 const SCRIPT: &str = "local at, replies = 1, {} while ARGV[at] do \
     replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, at + ARGV[at])) at = at + 1 + ARGV[at] end return replies";
 
-/// Gives a key so many elements.
+/// A script that fills a key with a given number of elements.
 const FILL: &str = "for i = 1, ARGV[2] do local n = i * ARGV[3] \
     if ARGV[1] == 'XADD' then redis.call('XADD', KEYS[1], '4-*', 'f', n) \
     elseif ARGV[1] == 'ZADD' or ARGV[1] == 'HSET' then redis.call(ARGV[1], KEYS[1], n, n) \
     else redis.call(ARGV[1], KEYS[1], n) end end";
 
-/// A client that caches, and one that listens.
+/// A client with tracking enabled, and a subscriber to keyspace events.
 struct Side {
     client: Connection,
     listener: Connection,
@@ -191,7 +191,7 @@ impl Side {
         Ok(Heard(replies, invalidated))
     }
 
-    /// Of each key, in order. Those of different groups have no order, so each key gets a last event of its own.
+    /// Returns each key's events in order. Groups are unordered, so each key gets its own final event.
     fn events(&mut self) -> Result<BTreeMap<String, Vec<String>>> {
         let ends =
             keys().flat_map(|key| [format!("SET {key} end EX 1000"), format!("PERSIST {key}")]);

@@ -42,7 +42,7 @@ impl Exception {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Byte for byte.
+    /// The replies are equal byte for byte.
     Same,
     Excused(Exception),
     Different,
@@ -62,16 +62,16 @@ pub(crate) struct Case<'a> {
     pub(crate) theirs: &'a [u8],
     /// Redis' replies to the [`probe`].
     pub(crate) probes: Vec<&'a [u8]>,
-    /// Whether it ran in a transaction.
+    /// Whether the command ran in a transaction.
     pub(crate) is_queued: bool,
     /// The commands since both servers were emptied.
     pub(crate) earlier: &'a [Line],
-    /// From before the node got the first of those until Redis had replied to this one.
+    /// The time from the node's first command after being emptied until Redis replied to this command.
     pub(crate) elapsed_ms: i64,
     pub(crate) catalogue: &'a Catalogue,
 }
 
-/// A further question to Redis, and when to ask it.
+/// An extra query to Redis, and when to send it.
 pub(crate) enum Probe {
     JustBefore(Line),
     /// Just before the command; or, if that is in a transaction, both before and after the transaction.
@@ -80,7 +80,7 @@ pub(crate) enum Probe {
 
 const NOT_IN_TRANSACTION: &[u8] = b"-ERR Command not allowed inside a transaction\r\n";
 
-/// What Redis must be asked in order to judge the node's reply.
+/// Returns the query to Redis that is needed to judge the node's reply.
 pub(crate) fn probe(line: &[Vec<u8>]) -> Option<Probe> {
     let of_key = |name: &str, key: &Vec<u8>| Probe::JustBefore(vec![name.into(), key.clone()]);
     Some(match (lower(line, 0).as_str(), &line[1..]) {

@@ -1,4 +1,4 @@
-//! What clients may say: every command, with arguments that are right, strange or wrong.
+//! Generates random commands with valid, unusual and invalid arguments.
 //!
 //! A line of [`LINES`] is a command's name in upper case and kinds of arguments in lower case: `kind?` may be
 //! absent, `kind*` comes up to three times, `kind+` at least once.
@@ -184,58 +184,40 @@ OBJECT word word*
 SLOWLOG word word*
 ";
 
-/// Served, and not compared, each with the reason.
+/// The supported commands that are not compared, separated by spaces, with the reason.
 const APART: &[(&str, &str)] = &[
     ("auth", "of a pipeline, Redis leaves the answer to a wrong password out"),
-    ("acl|genpass", "chosen by chance"),
-    ("acl|deluser", "compared in `acl`"),
+    ("acl|genpass randomkey", "chosen by chance"),
+    ("acl|deluser acl|log acl|setuser", "compared in `acl`"),
     ("acl|load", "users are in no file"),
-    ("acl|log", "compared in `acl`"),
     ("acl|save", "users are always stored"),
-    ("acl|setuser", "compared in `acl`"),
-    ("client|id", "another connection"),
-    ("client|info", "another connection"),
-    ("client|kill", "other connections"),
-    ("client|list", "other connections"),
+    ("client|id client|info", "another connection"),
+    ("client|kill client|list", "other connections"),
     ("client|pause", "it stops what comes behind it"),
     ("client|tracking", "when who is told what depends on time"),
     ("cluster", "the node serves as if it were alone"),
     ("command|docs", "there is more to say of Redis' commands, and more of them"),
     ("function|dump", "libraries have no order"),
-    ("info", "another server"),
-    ("lastsave", "another server"),
-    ("bgrewriteaof", "every write is durable before its reply, so no file is written"),
-    ("bgsave", "every write is durable before its reply, so no file is written"),
-    ("save", "every write is durable before its reply, so no file is written"),
+    ("info lastsave latency|histogram memory|malloc-stats memory|stats", "another server"),
+    ("bgrewriteaof bgsave save", "every write is durable before its reply, so no file is written"),
     ("waitaof", "the Redis beside it has no append-only file"),
     ("replconf", "it prepares a connection for replication"),
     ("sync", "it turns the connection into a stream"),
     ("sentinel", "the Redis beside it is no Sentinel"),
     ("lolwut", "another picture"),
-    ("latency|doctor", "another doctor"),
-    ("latency|histogram", "another server"),
-    ("memory|doctor", "another doctor"),
-    ("memory|malloc-stats", "another server"),
-    ("memory|stats", "another server"),
-    ("monitor", "it turns a connection into another one"),
-    ("once", "only Sunstar has it"),
+    ("latency|doctor memory|doctor", "another doctor"),
+    ("monitor psubscribe ssubscribe subscribe", "it turns a connection into another one"),
+    ("once session", "only Sunstar has it"),
     ("pfselftest", "it takes Redis seconds"),
-    ("psubscribe", "it turns a connection into another one"),
-    ("punsubscribe", "it has several replies"),
+    ("punsubscribe sunsubscribe unsubscribe", "it has several replies"),
     ("quit", "nothing comes behind it"),
-    ("randomkey", "chosen by chance"),
     ("reset", "every burst begins with it"),
     ("script|debug", "there is no debugger"),
-    ("session", "only Sunstar has it"),
-    ("ssubscribe", "it turns a connection into another one"),
-    ("subscribe", "it turns a connection into another one"),
-    ("sunsubscribe", "it has several replies"),
     ("time", "time passes"),
-    ("unsubscribe", "it has several replies"),
     ("wait", "it waits for replicas"),
 ];
 
-/// Each gets a key and a value. The tests of `sunstar-lua` compare the language and its libraries.
+/// Scripts that take a key and a value. The tests of `sunstar-lua` compare the language and its libraries.
 pub(crate) const SCRIPTS: &[&str] = &[
     "return redis.call('get', KEYS[1])",
     "return redis.call('set', KEYS[1], ARGV[1])",
@@ -250,7 +232,7 @@ pub(crate) const SCRIPTS: &[&str] = &[
     "#!lua\nreturn redis.call('strlen', KEYS[1])",
 ];
 
-/// Those of the first two scripts, and of none.
+/// The SHA-1 digests of the first two scripts, and two that match no script.
 const DIGESTS: &[&str] = &[
     "4e6d8fc8bb01276962cce5371fa795a7763657ae",
     "55B22C0D0CEDF3866879CE7C854970626DCEF0C3",
@@ -268,101 +250,34 @@ pub(crate) const LIBRARIES: &[&str] = &[
     "return 1",
 ];
 
-/// Keys, all of one slot: few, so that commands meet.
+/// The keys, all in one slot. There are few, so that commands interact.
 const KEYS: &[&str] = &["{t}a", "{t}b", "{t}c", "{t}d", "{t}e"];
 
-const VALUES: &[&[u8]] = &[
-    b"",
-    b"0",
-    b"1",
-    b"-1",
-    b"10",
-    b"1111",
-    b"abc",
-    b"foobar",
-    b"ohmytext",
-    b"mynewtext",
-    b"3.25",
-    b"-0.5",
-    b"1e3",
-    b" 1",
-    b"1 ",
-    b"+1",
-    b"007",
-    b"inf",
-    b"-inf",
-    b"nan",
-    b"9223372036854775807",
-    b"-9223372036854775808",
-    b"9223372036854775808",
-    b"\xff\xf0\x00",
-    b"\x00\x00\x00",
-    b"\xff\xff",
-    b"a value of more than forty-four bytes, which is kept in another way",
+/// String values, with related ones in a row.
+const VALUES: &[&[&[u8]]] = &[
+    &[b"", b"0", b"1", b"-1", b"10", b"1111"],
+    &[b"abc", b"foobar", b"ohmytext", b"mynewtext"],
+    &[b"3.25", b"-0.5", b"1e3", b" 1", b"1 ", b"+1", b"007", b"inf", b"-inf", b"nan"],
+    &[b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808"],
+    &[b"\xff\xf0\x00", b"\x00\x00\x00", b"\xff\xff"],
+    &[b"a value of more than forty-four bytes, which is kept in another way"],
 ];
 
-const INTEGERS: &[&str] = &[
-    "0",
-    "1",
-    "2",
-    "-1",
-    "-2",
-    "5",
-    "10",
-    "100",
-    "-100",
-    "x",
-    "",
-    "1.5",
-    "+1",
-    "01",
-    " 1",
-    "1e2",
-    "9223372036854775807",
-    "-9223372036854775808",
-    "9223372036854775808",
-    "2147483648",
+/// Integer arguments: small ones, malformed ones, and ones at the limits.
+const INTEGERS: &[&[&str]] = &[
+    &["0", "1", "2", "-1", "-2", "5", "10", "100", "-100"],
+    &["x", "", "1.5", "+1", "01", " 1", "1e2"],
+    &["9223372036854775807", "-9223372036854775808", "9223372036854775808", "2147483648"],
 ];
 
-const FLOATS: &[&str] = &[
-    "0",
-    "1",
-    "-1",
-    "0.1",
-    "0.2",
-    "3.0",
-    "5.0e3",
-    "1e-3",
-    "-2.5",
-    "10.50",
-    ".5",
-    "5.",
-    "1e",
-    "x",
-    "",
-    " 1",
-    "1 ",
-    "+1",
-    "inf",
-    "+inf",
-    "-inf",
-    "Inf",
-    "infinity",
-    "-Infinity",
-    "nan",
-    "-nan",
-    "NaN",
-    "nan(1)",
-    "0x10",
-    "0X1p3",
-    "1e400",
-    "-1e400",
-    "1_0",
-    "1,5",
-    "--1",
-    "infinit",
-    "e5",
-    "1e5.0",
+/// Floating-point arguments, with related ones in a row.
+const FLOATS: &[&[&str]] = &[
+    &["0", "1", "-1", "0.1", "0.2", "3.0", "5.0e3", "1e-3", "-2.5", "10.50", ".5", "5."],
+    &["1e", "x", "", " 1", "1 ", "+1"],
+    &["inf", "+inf", "-inf", "Inf", "infinity", "-Infinity"],
+    &["nan", "-nan", "NaN", "nan(1)"],
+    &["0x10", "0X1p3", "1e400", "-1e400"],
+    &["1_0", "1,5", "--1", "infinit", "e5", "1e5.0"],
 ];
 
 const RESTORING: &[&str] = &["REPLACE", "replace", "IDLETIME integer", "freq integer", "FREQ", "x"];
@@ -388,40 +303,35 @@ const KINDS: &[(&str, &[&str])] = &[
     ("code", LIBRARIES),
     ("database", &["0", "0", "1", "1", "15", "16", "-1", "x", "2147483648"]),
     ("digest", DIGESTS),
-    ("float", FLOATS),
     ("function", &["put", "put", "get", "GET", "x"]),
-    ("integer", INTEGERS),
     ("key", KEYS),
     ("key-count", &["0", "3", "-1", "x"]),
     ("script", SCRIPTS),
     ("word", WORDS),
 ];
 
-/// Lines that are made from a seed.
+/// A seeded generator of commands.
 #[derive(Debug)]
 pub(crate) struct Grammar {
     lines: Vec<Vec<&'static str>>,
     rng: Rng,
-    /// Made so far. Each differs from those before it: of two equal ones, the clock decides which ends later.
+    /// The number of TTLs generated. It makes them differ, since timing would decide the order of equal ones.
     lifetimes: u64,
 }
 
 impl Grammar {
-    /// `only`: beginnings of the names of commands that are wanted; none: all are.
+    /// Creates a generator for the commands that start with a prefix in `only`, or for all if that is empty.
     pub(crate) fn new(seed: u64, only: &[String]) -> Self {
         let is_wanted = |line: &&str| {
             let is = |only: &String| line.starts_with(&only.to_uppercase());
             only.is_empty() || line.starts_with("SET key") || only.iter().any(is)
         };
         let lines = LINES.lines().filter(|line| !line.is_empty()).filter(is_wanted);
-        Self {
-            lines: lines.map(|line| line.split(' ').collect()).collect(),
-            rng: Rng::with_seed(seed),
-            lifetimes: 0,
-        }
+        let lines = lines.map(|line| line.split(' ').collect()).collect();
+        Self { lines, rng: Rng::with_seed(seed), lifetimes: 0 }
     }
 
-    /// One way or the other.
+    /// Returns a random boolean.
     pub(crate) fn is_even(&mut self) -> bool {
         self.rng.bool()
     }
@@ -441,7 +351,7 @@ impl Grammar {
         words
     }
 
-    /// A stray word, but none that would be a lifetime so short that it ends on one server before the other is asked.
+    /// Returns a stray word, but never a TTL so short that it expires between the two servers' executions.
     fn mistake(&mut self, command: &[u8]) -> Vec<u8> {
         let word = self.one_of(WORDS);
         let sets_lifetime = ["EXPIRE", "GETEX", "PEXPIRE", "PSETEX", "RESTORE", "SET", "SETEX"]
@@ -453,10 +363,15 @@ impl Grammar {
         word
     }
 
+    fn value(&mut self) -> &'static [u8] {
+        let values = VALUES.concat();
+        values[self.rng.usize(..values.len())]
+    }
+
     fn payload(&mut self) -> Vec<u8> {
         match self.rng.u8(..8) {
             0 => self.one_of(WORDS),
-            _ => payload::dump_string(VALUES[self.rng.usize(..VALUES.len())]),
+            _ => payload::dump_string(self.value()),
         }
     }
 
@@ -479,7 +394,7 @@ impl Grammar {
 
     /// One of [`INTEGERS`]. The offset that would make a string of 256 MiB becomes the first that is refused.
     fn odd_integer(&mut self, kind: &str) -> Vec<u8> {
-        let number = self.one_of(INTEGERS);
+        let number = self.one_of(&INTEGERS.concat());
         if kind == "offset" && number == b"2147483648" { b"4294967296".to_vec() } else { number }
     }
 
@@ -487,7 +402,7 @@ impl Grammar {
         texts[self.rng.usize(..texts.len())].as_bytes().to_vec()
     }
 
-    /// One of these, which may be several words.
+    /// Appends the words of a random element of `texts`, expanding argument kinds.
     fn words_of(&mut self, texts: &[&str], words: &mut Vec<Vec<u8>>) {
         let text = texts[self.rng.usize(..texts.len())];
         for word in text.split(' ') {
@@ -502,9 +417,11 @@ impl Grammar {
     fn argument(&mut self, kind: &str, words: &mut Vec<Vec<u8>>) {
         let word = match kind {
             "absent" => b"{t}absent".to_vec(),
-            "value" => VALUES[self.rng.usize(..VALUES.len())].to_vec(),
+            "value" => self.value().to_vec(),
+            "float" => self.one_of(&FLOATS.concat()),
+            "integer" => self.one_of(&INTEGERS.concat()),
             "payload" => self.payload(),
-            // None that overflows: Redis then reports a negative expiry.
+            // No TTL here overflows, because Redis would then report a negative expiry.
             "ttl" => self.one_of(&["0", "0", "100000", "-1", "x"]),
             "restoring" => return self.words_of(RESTORING, words),
             _ if let Some((_, texts)) = KINDS.iter().find(|it| it.0 == kind) => self.one_of(texts),
@@ -586,14 +503,14 @@ impl Grammar {
                 ];
                 return self.words_of(&options, words);
             }
-            // A name.
+            // Anything else is a literal keyword.
             _ if self.rng.u8(..8) == 0 => kind.to_ascii_lowercase().into_bytes(),
             _ => kind.as_bytes().to_vec(),
         };
         words.push(word);
     }
 
-    /// The name of a command, or of one of a container's.
+    /// Returns the name of a random command or subcommand.
     fn name(&mut self) -> Vec<u8> {
         let line = &self.lines[self.rng.usize(..self.lines.len())];
         let is_container = line.get(1).is_some_and(|word| {
@@ -605,7 +522,7 @@ impl Grammar {
     }
 }
 
-/// Whether a command that is served, as lists have it, is compared, or cannot be.
+/// Returns whether a name from `COMMAND LIST` is in the grammar or is listed as not comparable.
 pub(crate) fn covers(name: &str) -> bool {
     let mut words = name.split('|');
     let (command, word) = (words.next().unwrap_or_default(), words.next());
@@ -615,5 +532,5 @@ pub(crate) fn covers(name: &str) -> bool {
         own.next().is_some_and(|own| own.eq_ignore_ascii_case(command))
             && word.is_none_or(|word| own.next().is_some_and(|own| own.eq_ignore_ascii_case(word)))
     };
-    APART.iter().any(|(own, _)| is_apart(own)) || LINES.lines().any(is_line)
+    APART.iter().any(|(names, _)| names.split(' ').any(is_apart)) || LINES.lines().any(is_line)
 }

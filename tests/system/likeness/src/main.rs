@@ -1,4 +1,4 @@
-//! `sunstar-likeness`: whether clients are answered as by Redis, byte for byte.
+//! `sunstar-likeness` checks that a node's replies match those of Redis byte for byte.
 //!
 //! ```text
 //!  seed ─▶ grammar ─▶ lines ─┬─▶ a node ────────┐
@@ -107,7 +107,7 @@ fn perform(arguments: &Arguments) -> Result<Report> {
     Ok(report)
 }
 
-/// Users, the lines of the grammar, and what `COMMAND` says.
+/// Compares ACL users, pipelines of random commands, and `COMMAND` replies.
 fn compare_bursts(servers: &Servers, arguments: &Arguments, report: &mut Report) -> Result<()> {
     let Arguments { seed, key_lines, .. } = *arguments;
     let mut pair = Pair::connect(servers)?;
@@ -121,7 +121,7 @@ fn compare_bursts(servers: &Servers, arguments: &Arguments, report: &mut Report)
     while compared < arguments.lines {
         begin(&mut pair.node)?;
         begin(&mut pair.redis)?;
-        // Values have other forms in the younger protocol: every other burst speaks it.
+        // Half of the pipelines use RESP3, which encodes values differently.
         let mut lines = vec![words(if grammar.is_even() { "HELLO 2" } else { "HELLO 3" })];
         lines.extend((0..BURST).map(|_| grammar.line()));
         compared += pair.compare(&lines, report)? - 1;
@@ -138,7 +138,7 @@ fn compare_bursts(servers: &Servers, arguments: &Arguments, report: &mut Report)
     Ok(())
 }
 
-/// Both begin each burst with the same: no key, one script, one library, and a slow log that stays empty.
+/// Resets a server before a pipeline: no keys, one script, one library, and a disabled slow log.
 fn begin(connection: &mut Connection) -> Result<()> {
     let lines = [
         &["RESET"][..],

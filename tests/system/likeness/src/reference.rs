@@ -1,4 +1,4 @@
-//! The servers whose replies count as right.
+//! The reference servers, whose replies count as correct.
 
 /// A server to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl Reference {
         })
     }
 
-    /// Its name in `commands.txt`.
+    /// Returns the server's label in `commands.txt`.
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Redis7 => "redis7",

@@ -1,4 +1,4 @@
-//! Looks into replies without changing a byte of them. It uses the testbed's reader, because the server's is under test.
+//! Inspects raw replies. It uses the testbed's parser, because the server's is under test.
 
 use sunstar_testbed::resp::Reply;
 

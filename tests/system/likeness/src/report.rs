@@ -1,4 +1,4 @@
-//! What a run has found.
+//! The report of the differences that a run has found.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! A node and a redis-server, side by side.
+//! Starts a node and a redis-server side by side.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::reference::Reference;
 
 pub(crate) type Result<T, E = Trouble> = std::result::Result<T, E>;
 
-/// Why nothing can be compared.
+/// An error that prevents the comparison.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
     #[error("{0}")]
@@ -39,7 +39,7 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts both, empty.
+    /// Starts an empty node and an empty reference server.
     ///
     /// # Errors
     /// If one is missing, or another version.
@@ -75,7 +75,7 @@ impl Servers {
             _cluster: cluster,
         };
         wait_until("the redis-server listens", || servers.redis().is_ok());
-        // Some answers depend on it: see `schema/README.md`.
+        // Some replies depend on the cluster version: see `schema/README.md`.
         wait_until("the node goes by the newest version of the cluster", || {
             let told = Connection::open(node_address, false)
                 .and_then(|mut it| it.ask(&[words("DUMP none")]));

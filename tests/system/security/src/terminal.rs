@@ -1,4 +1,4 @@
-//! Typing commands into a shell, as a reader of the manual does.
+//! Runs commands in a shell, as a reader of the manual would.
 
 use std::env;
 use std::ffi::OsString;
@@ -16,7 +16,7 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// One in `directory`, where the command `sunstar` runs `program`. No proxy or credential is inherited.
+    /// Creates a terminal in `directory`, where `sunstar` runs `program`. No proxy or credential is inherited.
     pub(crate) fn new(directory: &Path, program: &Path) -> io::Result<Self> {
         symlink(program, directory.join("sunstar"))?;
         let path = env::join_paths([directory.to_owned()].into_iter().chain(search_path()));
@@ -67,7 +67,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if let Some(shell) = &mut self.shell {
-            // This closes its input first. How it ends says nothing about the server.
+            // `wait` first closes the shell's input. The shell's exit status is irrelevant.
             _ = shell.wait();
         }
     }

@@ -16,8 +16,8 @@ pub(crate) const VERSION_MIN: u8 = 4;
 /// Hash tags in each third of the slots, with even and odd numbers. The clients share them, and meet each other's holds.
 const TAGS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Those of queues. No move brings the first two into one group, where a wait that meets a lock would abort the nodes
-/// of the first release with such locks.
+/// The hash tags of queues. No move puts the first two into one group, where a blocked pop on a locked key
+/// would abort nodes of the first release with such locks.
 pub(crate) const QUEUE_TAGS: [&str; 4] = ["a", "qc", "b", "c"];
 
 const SCRIPT: &str =
@@ -26,7 +26,7 @@ const SCRIPT: &str =
 /// Errors that a restart or a move can cause.
 const PASSING: [&str; 4] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN"];
 
-/// Seconds. Shorter than a connection's own timeout, so that a lost job is not taken for a node that has stopped.
+/// The blocking timeout in seconds. It is below the socket timeout, to tell a lost job from a stopped node.
 const JOB_TIMEOUT: &str = "60";
 
 /// Rounds in which a client uses one node.
@@ -53,9 +53,9 @@ pub(crate) fn during(nodes: &[SocketAddr], phase: &str, work: impl FnOnce()) {
 
 struct Client {
     number: usize,
-    /// Part of its keys.
+    /// The client's name, which is part of its keys.
     name: String,
-    /// What its counters may hold.
+    /// The range of values that the client's counters may hold.
     count: RangeInclusive<i64>,
     unanswered: u64,
 }
@@ -157,12 +157,8 @@ fn transfer(connection: &mut Connection, serial: usize) -> Option<()> {
     let (amount, mut commands) = (serial.to_string(), Vec::new());
     for distance in [1, 2] {
         let [from, to] = [0, distance].map(|ahead| TAGS[(serial + ahead) % TAGS.len()]);
-        commands.extend([
-            vec!["MULTI"],
-            vec!["DECRBY", from, &amount],
-            vec!["INCRBY", to, &amount],
-            vec!["EXEC"],
-        ]);
+        let (debit, credit) = (vec!["DECRBY", from, &amount], vec!["INCRBY", to, &amount]);
+        commands.extend([vec!["MULTI"], debit, credit, vec!["EXEC"]]);
     }
     commands.push([&["MGET"][..], &TAGS].concat());
     let balances = exchange(connection, &commands).filter(|it| has_no_error(it))?.pop()?;
@@ -181,7 +177,7 @@ fn exchange(connection: &mut Connection, commands: &[Vec<&str>]) -> Option<Vec<R
     receive(connection, commands)
 }
 
-/// `None` if the connection breaks. The first error must be a passing one; others may follow from it.
+/// Reads the replies, or returns `None` if the connection breaks. The first error must be a transient one.
 pub(crate) fn receive(connection: &mut Connection, commands: &[Vec<&str>]) -> Option<Vec<Reply>> {
     let replies: Vec<_> =
         commands.iter().map(|_| connection.receive().ok()).collect::<Option<_>>()?;

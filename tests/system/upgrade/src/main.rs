@@ -65,7 +65,7 @@ fn run(Arguments { old, new, from_version }: &Arguments) -> io::Result<()> {
     Ok(())
 }
 
-/// All nodes are replaced while the version is held, and two go back.
+/// Upgrades all nodes while the cluster version is pinned, and then rolls two back.
 fn there_and_back(rollout: &mut Rollout, old: &Path, new: &Path, held: u8) {
     for number in [1, 2, 3] {
         rollout.replace(number, new, Some(held));
@@ -77,7 +77,7 @@ fn there_and_back(rollout: &mut Rollout, old: &Path, new: &Path, held: u8) {
     }
 }
 
-/// The newest version comes into force while slots are on their way.
+/// Upgrades all nodes permanently, so that the cluster version rises while slots are moving.
 fn for_good(rollout: &mut Rollout, new: &Path) {
     for number in [1, 3, 2] {
         rollout.move_slots("0-7999", number, &[]);

@@ -1,4 +1,4 @@
-//! Three nodes whose programs change.
+//! A three-node cluster whose server binaries are replaced one by one.
 
 use std::collections::BTreeSet;
 use std::path::Path;

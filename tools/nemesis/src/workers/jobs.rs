@@ -10,14 +10,14 @@ use sunstar_testbed::resp::Reply;
 use super::Link;
 use crate::transactions::{is_refusal, key};
 
-/// Of a pool: more than there are groups at first, so that some share one.
+/// The queues per pool. There are more than initial groups, so that some share a group.
 const QUEUES: u64 = 4;
 
-/// Reads all at one moment, because a move whose outcome is unknown may still run.
+/// A script that reads all queues atomically, because a move with an unknown outcome may still run.
 const READ: &str = "local all = {} for _, key in ipairs(KEYS) do
     for _, job in ipairs(redis.call('LRANGE', key, 0, -1)) do all[#all + 1] = job end end return all";
 
-/// By generation, and by whether the pool sees pops.
+/// The pools of queues, by generation and by whether they get pops.
 #[derive(Debug, Default)]
 pub(super) struct Jobs(BTreeMap<(u64, bool), Pool>);
 
@@ -29,7 +29,7 @@ struct Pool {
     moves: usize,
     /// Pops whose outcome is unknown.
     doubts: usize,
-    /// What its queues held in the end, once that was read.
+    /// The jobs left in the pool's queues at the end; `None` until they are read.
     rest: Option<Vec<String>>,
 }
 
@@ -61,7 +61,7 @@ impl Jobs {
         }
     }
 
-    /// Adds what another worker was told.
+    /// Merges the results of another worker.
     pub(super) fn absorb(&mut self, other: Self) {
         for (name, theirs) in other.0 {
             let pool = self.0.entry(name).or_default();

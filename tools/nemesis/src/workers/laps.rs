@@ -1,4 +1,4 @@
-//! Pipelines whose order between slots can be seen.
+//! Checks that pipelines keep their order across slots.
 //!
 //! A *lap* writes one number under its worker's name into several sorted sets, its *legs*, and then reads them in reverse.
 //! Whoever finds a number in one leg must find it in the legs before, as far as those writes were acknowledged.
@@ -13,18 +13,18 @@ use crate::transactions::key;
 /// Enough slots for a gateway to claim them.
 const LEGS: u64 = 6;
 
-/// Writes are named by their number and leg.
+/// The observed pipeline writes, each identified by its number and its sorted set (leg).
 #[derive(Debug, Default)]
 pub(super) struct Laps {
     acknowledged: BTreeSet<(u64, u64)>,
-    /// Those that a read has not found, although it came behind a later command of their pipeline.
+    /// The writes that a read missed, although it ran after a later command of their pipeline.
     missed: BTreeSet<(u64, u64)>,
     /// Pipelines all of whose reads were answered.
     count: u64,
 }
 
 impl Laps {
-    /// Sends one pipeline. Some only read, because those take another way.
+    /// Sends one pipeline. Some are read-only, because those take a different code path.
     pub(super) fn work(&mut self, link: &mut Link, generation: u64) {
         let name = |leg| format!("{{{}}}leg", key(generation, leg));
         let number = (link.random.u8(..3) > 0).then(|| link.next_serial());
@@ -36,7 +36,7 @@ impl Laps {
         self.note(number, &link.exchange(&lines).unwrap_or_default());
     }
 
-    /// Adds what another worker was told.
+    /// Merges the results of another worker.
     pub(super) fn absorb(&mut self, other: Self) {
         self.acknowledged.extend(other.acknowledged);
         self.missed.extend(other.missed);
@@ -45,12 +45,9 @@ impl Laps {
 
     /// How many pipelines were checked, or what is wrong.
     pub(super) fn check(&self) -> Result<u64, String> {
-        self.missed.intersection(&self.acknowledged).next().map_or(
-            Ok(self.count),
-            |(number, leg)| {
-                Err(format!("the write of {number} to leg {leg} ran after a command behind it"))
-            },
-        )
+        let overtaken = self.missed.intersection(&self.acknowledged).next();
+        let Some((number, leg)) = overtaken else { return Ok(self.count) };
+        Err(format!("the write of {number} to leg {leg} ran after a command behind it"))
     }
 
     fn note(&mut self, number: Option<u64>, replies: &[Reply]) {

@@ -1,4 +1,4 @@
-//! The four ways in which redis-rs speaks with a server, behind one face.
+//! One interface for the four connection types of redis-rs.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use redis::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-/// Which of the library's connections.
+/// A connection type of redis-rs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Sync,
@@ -18,7 +18,7 @@ pub(crate) enum Way {
     ClusterAsync,
 }
 
-/// A server, or a cluster.
+/// A connection to a server or a cluster.
 pub(crate) struct Door {
     pub(crate) way: Way,
     pub(crate) address: String,
@@ -26,16 +26,16 @@ pub(crate) struct Door {
 }
 
 enum Kind {
-    /// This one does not connect again by itself.
+    /// This connection type does not reconnect by itself.
     Sync(Client, Connection),
     Async(Runtime, ConnectionManager),
-    /// This one does not learn that a node is gone: it goes on asking for it.
+    /// This connection type does not notice a dead node, and keeps trying it.
     Cluster(ClusterClient, ClusterConnection),
     ClusterAsync(Runtime, cluster_async::ClusterConnection),
 }
 
-/// A server holds a command through an election, while the library's own patience ends after half a
-/// second.
+/// The library's default timeout of half a second is too short, because a server holds commands during an
+/// election.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Way {

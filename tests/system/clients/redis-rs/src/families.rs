@@ -1,4 +1,4 @@
-//! The commands, family by family, and what Redis answers.
+//! Checks each family of commands against the replies that Redis gives.
 
 use std::fmt::Debug;
 use std::thread;
@@ -11,7 +11,7 @@ use crate::door::{Door, Way};
 
 type Outcome = Result<(), Failure>;
 
-/// Carries a family out on keys that begin with a `{tag}`.
+/// Runs a family of commands on keys that begin with a `{tag}`.
 type Family = fn(&mut Door, &str) -> Outcome;
 
 pub(crate) fn named(name: &str) -> Option<Family> {
@@ -43,7 +43,7 @@ pub(crate) fn expect<F: Debug + PartialEq<W>, W: Debug>(
     Err(Failure::Wrong(format!("{what}: {found:?} instead of {wanted:?}")))
 }
 
-/// Demands that a command was refused with these words.
+/// Asserts that a command was refused with these words.
 fn refused(words: &str, answer: RedisResult<Value>) -> Outcome {
     match answer {
         Err(error) if error.to_string().contains(words) => Ok(()),
@@ -217,7 +217,7 @@ fn scan(door: &mut Door, pattern: &str) -> Result<Vec<String>, Failure> {
     Ok(found)
 }
 
-/// Where the nodes are that have keys.
+/// Returns the addresses of the nodes that own keys.
 fn nodes(door: &mut Door) -> RedisResult<Vec<String>> {
     if !door.way.is_cluster() {
         return Ok(vec![door.address.clone()]);
@@ -285,7 +285,7 @@ fn pipelines(door: &mut Door, tag: &str) -> Outcome {
         values.push(value);
     }
     expect("100 writes at once", door.ask_all::<Vec<String>>(&writes)?, lengths)?;
-    // Not beside the writes: what a node sends on to another comes behind what it answers itself.
+    // The reads are sent apart from the writes, because a redirected command runs after those that were not.
     expect("50 reads at once", door.ask_all::<Vec<String>>(&reads)?, values)
 }
 
@@ -345,7 +345,7 @@ fn rights(door: &mut Door, tag: &str) -> Outcome {
 
 fn cluster(door: &mut Door, _tag: &str) -> Outcome {
     expect("CLUSTER KEYSLOT", door.number(&["CLUSTER", "KEYSLOT", "foo"])?, 12182)?;
-    // It is not while the leader of some slots is elected.
+    // The cluster is not reported as healthy during an election.
     let deadline = Instant::now() + Duration::from_secs(10);
     while !is_whole(door)? {
         expect("CLUSTER INFO: whole within ten seconds", Instant::now() < deadline, true)?;

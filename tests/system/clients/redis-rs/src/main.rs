@@ -1,4 +1,4 @@
-//! Carries out on a server, through redis-rs, what it is told on standard input, one order a line.
+//! Runs commands through redis-rs, as instructed by one order per line on standard input.
 //!
 //! ```text
 //! sunstar-clients-redis-rs sync|async|cluster|cluster-async HOST:PORT
@@ -8,8 +8,8 @@
 //! count KEY TIMES plain    the same as the library does it by itself
 //! ```
 //!
-//! The answer is a line: `right`, and what else there is to say; `wrong` and what a server of Redis would
-//! have answered instead; or `broken` and the library's error.
+//! Each answer is one line: `right` and any details, `wrong` and the reply that Redis would have given, or
+//! `broken` and the library's error.
 
 mod door;
 mod families;
@@ -23,7 +23,7 @@ use door::{Door, Way};
 
 /// Why an order was not carried out as Redis would.
 enum Failure {
-    /// What was answered, and what Redis would have.
+    /// The actual reply, and the reply that Redis would have given.
     Wrong(String),
     Broken(String),
 }
@@ -76,7 +76,7 @@ fn carry_out(door: &mut Door, order: &[&str]) -> Result<String, Failure> {
     }
 }
 
-/// Increments a key so many times, each exactly once: what it holds then.
+/// Increments a key repeatedly, each time exactly once, and returns its final value.
 fn count_once(door: &mut Door, key: &str, times: u64) -> Result<String, Failure> {
     let session: String = door.ask(redis::cmd("SESSION").arg("OPEN"))?;
     for sequence in 1..=times {
@@ -86,7 +86,7 @@ fn count_once(door: &mut Door, key: &str, times: u64) -> Result<String, Failure>
     Ok(door.ask(&Cmd::get(key))?)
 }
 
-/// The same as the library does it by itself; and how many errors there were.
+/// Increments a key with only the library's own retries, and also counts the errors.
 fn count(door: &mut Door, key: &str, times: u64) -> Result<String, Failure> {
     let failed = (0..times).filter(|_| door.ask::<u64>(&Cmd::incr(key, 1)).is_err()).count();
     let value: String = door.ask(&Cmd::get(key))?;

@@ -1,4 +1,4 @@
-//! Where the power fails: anywhere, but more often where much is going on.
+//! Chooses the moments of simulated power failures, with a bias towards critical writes.
 
 use fastrand::Rng;
 
@@ -8,27 +8,27 @@ use super::write_log::{Content, Kind, WriteLog};
 /// One power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CrashPoint {
-    /// Entries of the log that were performed before it.
+    /// The number of write log entries performed before the failure.
     pub(crate) happened: usize,
-    /// Entries whose acknowledgements count: more than happened, if the disk lied.
+    /// The number of entries whose acknowledgements must hold. It exceeds `happened` if the disk loses flushes.
     pub(crate) promised: usize,
     pub(crate) moment: Moment,
     pub(crate) fate: Fate,
 }
 
 impl CrashPoint {
-    /// Whether the disk forgets what it promised.
+    /// Returns whether the disk loses writes that it reported as flushed.
     pub(crate) fn is_lie(&self) -> bool {
         self.promised > self.happened
     }
 }
 
-/// What was going on.
+/// The activity that a power failure interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Moment {
-    /// Whatever was.
+    /// A uniformly random moment.
     Any,
-    /// Just before a flush: as much as there ever is can be lost.
+    /// Just before a flush, when the most data can be lost.
     BeforeFlush,
     /// A log segment was begun, maybe in the place of an older one.
     Segment,
@@ -42,7 +42,7 @@ impl Moment {
     pub(crate) const ALL: [Self; 5] =
         [Self::Any, Self::BeforeFlush, Self::Segment, Self::Snapshot, Self::Journal];
 
-    /// What a write has to be, and how many entries later the power fails at most.
+    /// Returns the kind of write that precedes the failure, and the maximum distance in entries.
     fn follows(self) -> Option<(Content, usize)> {
         match self {
             Self::Any | Self::BeforeFlush => None,
@@ -89,7 +89,7 @@ pub(crate) fn choose_lies(log: &WriteLog, count: usize, rng: &mut Rng) -> Vec<Cr
     (0..count).map(lie).collect()
 }
 
-/// Flushes that a disk that lies forgets.
+/// The number of flushes that a deliberately faulty disk loses.
 pub(crate) const LIE_FLUSHES: usize = 100;
 
 fn happened(log: &WriteLog, moment: Moment, rng: &mut Rng) -> usize {

@@ -1,5 +1,6 @@
-//! The image of a disk, made again and again: a sparse file, of which only what differs is written.
+//! Rebuilds a disk image in a sparse file, writing only the blocks that differ.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -7,7 +8,7 @@ use std::path::Path;
 
 use super::write_log::SECTOR;
 
-/// What a sector holds.
+/// The number and the contents of a sector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sector {
     pub(crate) number: u64,
@@ -22,7 +23,7 @@ pub(crate) struct Sector {
 pub(crate) fn restore(image: &File, original: &File) -> io::Result<()> {
     let length = original.metadata()?.len();
     let (mut ours, mut wanted) = (vec![0; PIECE], vec![0; PIECE]);
-    for piece in used_pieces(&[image, original], length)? {
+    for piece in used_pieces(&[image, original])? {
         let at = piece * PIECE as u64;
         let size = usize::try_from(length - at).map_or(PIECE, |rest| rest.min(PIECE));
         image.read_exact_at(&mut ours[..size], at)?;
@@ -37,20 +38,17 @@ pub(crate) fn restore(image: &File, original: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// The pieces of which any of the files holds more than a hole, ascending.
-fn used_pieces(files: &[&File], length: u64) -> io::Result<Vec<u64>> {
-    let mut used = vec![false; usize::try_from(length.div_ceil(PIECE as u64)).expect("few pieces")];
+/// Returns the numbers of the chunks in which any of the files has data.
+fn used_pieces(files: &[&File]) -> io::Result<BTreeSet<u64>> {
+    let mut used = BTreeSet::new();
     for file in files {
         let mut at = 0;
         while let Some((start, end)) = next_data(file, at)? {
-            let pieces = start / PIECE as u64..end.div_ceil(PIECE as u64);
-            for piece in pieces {
-                used[usize::try_from(piece).expect("few pieces")] = true;
-            }
+            used.extend(start / PIECE as u64..end.div_ceil(PIECE as u64));
             at = end;
         }
     }
-    Ok((0..).zip(used).filter_map(|(piece, used)| used.then_some(piece)).collect())
+    Ok(used)
 }
 
 /// The next range of a sparse file that is no hole.
@@ -89,12 +87,12 @@ pub(crate) fn write_sectors(image: &File, sectors: &[Sector]) -> io::Result<()> 
 /// Opens a file for reading and writing.
 ///
 /// # Errors
-/// If the system refuses.
+/// If a system operation fails.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).open(path)
 }
 
-/// Bytes looked at at a time.
+/// The size of the chunks that are compared, in bytes.
 const PIECE: usize = 1 << 20;
 const BLOCK: usize = 4096;
 

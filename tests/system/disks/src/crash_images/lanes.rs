@@ -1,7 +1,7 @@
-//! Power failures two at a time: most of one is waiting, for nodes to start and to agree.
+//! Runs two power failure trials in parallel, because a trial mostly waits for nodes to start and agree.
 //!
-//! Each lane has a disk, nodes and a network of its own. The nodes are the same in all lanes, down to
-//! their addresses, or the data would not be theirs.
+//! Each parallel runner (a lane) has its own disk, nodes and network namespace. All lanes use the same node
+//! IDs and addresses, because the recorded data belongs to those.
 
 use std::error::Error;
 use std::path::Path;
@@ -17,16 +17,16 @@ use super::recording::{Recording, link_data};
 use super::room::Room;
 use super::trial::{Found, Trials};
 
-/// Some of the power failures, one after another.
+/// A runner that performs its share of the power failures sequentially.
 pub(crate) struct Lane<'a> {
-    /// None for the first, which has everybody's.
+    /// The lane's network namespace; `None` for the first lane, which uses the default one.
     network: Option<Network>,
     trials: Trials<'a>,
-    /// In their order.
+    /// The lane's crash points, in write log order.
     points: Vec<CrashPoint>,
 }
 
-/// Lanes for all `points`: every other one goes the same way. `cluster` was recorded.
+/// Distributes `points` round-robin over new lanes. `cluster` is the recorded cluster.
 ///
 /// # Errors
 /// If disks or networks cannot be made.
@@ -55,7 +55,7 @@ pub(crate) fn lay<'a>(
     lanes.collect()
 }
 
-/// The same nodes, whose data lies under `mounted`.
+/// Returns a copy of `cluster` whose data lies under `mounted`.
 fn twin(testbed: &Testbed, cluster: &Cluster, mounted: &Path) -> Cluster {
     let directory = testbed.new_directory();
     let moved = |config: &NodeConfig| NodeConfig {
@@ -68,8 +68,7 @@ fn twin(testbed: &Testbed, cluster: &Cluster, mounted: &Path) -> Cluster {
     twin
 }
 
-/// Lets the power fail everywhere in turn, and returns what came of it. What `judge` calls a failure
-/// ends it all.
+/// Runs all trials, and returns their results. Stops at the first result that `judge` rejects.
 ///
 /// # Errors
 /// The first failure, with its point.
@@ -117,7 +116,7 @@ impl Lane<'_> {
     }
 }
 
-/// What is being looked at. If that does not end well, it is named, and the other lanes stop.
+/// A guard that prints the current crash point and stops the other lanes if a trial fails.
 struct Attempt<'a> {
     point: Option<CrashPoint>,
     stop: &'a AtomicBool,
@@ -132,5 +131,5 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// More than this wait for each other on two CPUs.
+/// The number of parallel lanes. More would only compete on two CPUs.
 const LANES: usize = 2;

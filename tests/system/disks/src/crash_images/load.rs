@@ -1,14 +1,14 @@
-//! A load whose every acknowledgement is tied to the write log: the proof of what an image must hold.
+//! A workload that ties each acknowledgement to a write log position, to derive what a crash image must hold.
 //!
 //! *Appenders* append records `cCCCnNNNNNN;` with numbers of their own to keys of their own and to
 //! keys they share; the answer to an append is the new length, so that an acknowledged record must be
 //! found exactly before that length. *Fillers* put ever higher versions of large values, which makes
 //! the log go through its segments quickly without the state growing.
 //!
-//! **Marks.** After each acknowledgement the client looks how long the write log is. What the
-//! acknowledgement rests on was flushed before it was sent, and a flush stands in the log before it
-//! is reported (`write_log`): so a disk on which the log had come that far holds the write, whatever
-//! happened to what came later. The client may look late; then less is demanded, never too much.
+//! **Marks.** After each acknowledgement, the client records the length of the write log. The data was
+//! flushed before the acknowledgement was sent, and a flush is logged before it is reported (`write_log`). So
+//! any disk image that reaches the mark must hold the write. A mark that is read late only makes the check
+//! weaker.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,16 +17,16 @@ use sunstar_client::blocking::Client;
 use sunstar_client::{Command, Options};
 use sunstar_testbed::Progress;
 
-/// Clients that append, then clients that fill the log.
+/// The number of appending clients. The filling clients are numbered after them.
 pub(crate) const APPENDERS: usize = 5;
 pub(crate) const FILLERS: usize = 2;
 
-/// What one client knows of its writes.
+/// The results of one client's writes.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Writes submitted so far: numbers of records, or versions, are below.
+    /// The number of submitted writes. All record numbers and versions are lower.
     pub(crate) submitted: u64,
-    /// By key, in the order of acknowledgement.
+    /// The acknowledged writes of each key, in order.
     pub(crate) acknowledged: BTreeMap<String, Vec<Acknowledged>>,
     /// Writes rejected or in doubt.
     pub(crate) failures: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) struct Acknowledged {
     pub(crate) mark: u64,
     /// The record's number, or the version.
     pub(crate) number: u64,
-    /// Of an append: the length answered.
+    /// The length that an append returned.
     pub(crate) length: u64,
 }
 
@@ -53,10 +53,7 @@ pub(crate) fn write_until_stopped(
     let options = Options { seed: client as u64 + 1, ..Options::default() };
     let mut connection = Client::connect(targets, options).expect("a cluster that serves");
     let mut ledger = Ledger::default();
-    for round in 0.. {
-        if progress.is_stopped() {
-            break;
-        }
+    for round in (0..u64::MAX).take_while(|_| !progress.is_stopped()) {
         write_round(&mut connection, client, round, &mut ledger, write_log);
         progress.round_done(client);
     }
@@ -105,7 +102,7 @@ pub(crate) fn is_appender(client: usize) -> bool {
     client < APPENDERS
 }
 
-/// Where a client's write of this number goes.
+/// Returns the key of a client's write number `number`.
 pub(crate) fn key_of(client: usize, number: u64) -> String {
     if !is_appender(client) {
         return format!("fill-{client:03}-{}", number % FILL_LANES);
@@ -119,7 +116,7 @@ pub(crate) fn key_of(client: usize, number: u64) -> String {
     }
 }
 
-/// What a client writes under this number: a record, or a version with its contents.
+/// Returns the value of a client's write number `number`: a record, or a versioned filler value.
 pub(crate) fn value_of(client: usize, number: u64) -> Vec<u8> {
     if is_appender(client) {
         return format!("c{client:03}n{number:06};").into_bytes();
@@ -137,9 +134,9 @@ pub(crate) fn version_of(value: &[u8]) -> Option<u64> {
 
 /// Bytes of a record.
 pub(crate) const RECORD: usize = "c000n000000;".len();
-/// Appends of a client at a time: half to keys of its own.
+/// The appends that a client has in flight. Half go to its private keys.
 const APPEND_LANES: u64 = 8;
-/// Values grow until the key changes.
+/// The number of rounds after which appenders change keys, which bounds the size of values.
 const ROUNDS_PER_KEY: u64 = 200;
 /// Puts of a filler at a time.
 const FILL_LANES: u64 = 2;

@@ -1,14 +1,13 @@
-//! Power failures of a whole cluster at any moment: nothing acknowledged is lost.
+//! Checks that a power failure of the whole cluster, at any moment, loses no acknowledged write.
 //!
-//! A cluster runs on a disk whose every write and flush is noted (`recording`). Moments are chosen
-//! (`crash_points`); for each, the disk is made as it may have been found after a power failure
-//! (`power_loss`): everything up to the last flush, and of later writes any subset of sectors. On that
-//! disk the file system is mounted, the nodes are started again, and every write acknowledged before
-//! the moment is looked for (`verdict`), by clients of the running cluster. No part of it is a model: the
-//! server, the file system's own recovery and the kernel are those of any other day.
+//! A cluster runs on a disk that logs every write and flush (`recording`). For each chosen moment
+//! (`crash_points`), the check builds an image that a power failure could leave (`power_loss`): everything up
+//! to the last flush, and any subset of the later sectors. It mounts the image, restarts the nodes, and reads
+//! back every write that was acknowledged before that moment (`verdict`). The server, the file system's
+//! recovery and the kernel are all real.
 //!
-//! Whether this finds anything is shown by disks that lie: some images forget what their last flushes
-//! promised, and the verdict must notice.
+//! To show that the check works, some images deliberately lose flushed writes (they "lie"), and the check
+//! must detect that.
 
 mod crash_points;
 mod image;
@@ -73,7 +72,7 @@ pub(crate) fn check(testbed: &Testbed, extent: &Extent) -> Result<(), Box<dyn Er
 }
 
 /// # Errors
-/// If something was lost by a disk that did not lie.
+/// If data was lost although the disk honoured all flushes.
 fn judge(point: &CrashPoint, found: &Found) -> Result<(), String> {
     match &found.complaint {
         Some(complaint) if !point.is_lie() => Err(complaint.clone()),
@@ -94,14 +93,14 @@ fn describe(recording: &Recording) {
     );
 }
 
-/// What came of all images.
+/// The combined results of all crash images.
 #[derive(Debug, Default)]
 struct Tally {
     images: BTreeMap<Moment, usize>,
     damage: Damage,
     /// Acknowledged writes looked for and found, over all images.
     found: usize,
-    /// Disks that lied, and those of them that were found out.
+    /// The number of images that lost flushed writes on purpose, and the number in which that was detected.
     lies: (usize, usize),
 }
 
@@ -118,7 +117,7 @@ impl Tally {
     }
 
     /// # Errors
-    /// If a disk that lied was not found out.
+    /// If a deliberate loss went undetected.
     fn conclude(&self) -> Result<(), Box<dyn Error>> {
         let Self { images, damage, found, lies } = self;
         println!(
@@ -139,5 +138,5 @@ impl Tally {
     }
 }
 
-/// Disks that lie, to see that it is noticed.
+/// The number of images that lose flushed writes on purpose, to test the check itself.
 const LIES: usize = 5;

@@ -1,4 +1,4 @@
-//! What a disk may hold after the power failed, made of what was asked of it.
+//! Derives a disk's possible contents after a power failure from its write log.
 //!
 //! ```text
 //!   write write flush write write flush write write │ write flush …        the log
@@ -19,28 +19,28 @@ use fastrand::Rng;
 use super::image::{self, Sector};
 use super::write_log::{Entry, Kind, SECTOR, WriteLog};
 
-/// A disk that is led through a write log once, from its beginning to its end, with crashes on the way.
+/// A disk that replays a write log once, from start to end, and yields crash states along the way.
 #[derive(Debug)]
 pub(crate) struct PoweredDisk<'a> {
     log: &'a WriteLog,
-    /// What is on the disk for certain.
+    /// An image of all flushed writes.
     certain: File,
-    /// Entries below are in `certain`; the entry before is a flush. Never goes back.
+    /// The number of entries applied to `certain`, the last of which is a flush. It never decreases.
     flushed: usize,
 }
 
 /// What happens to the writes since the last flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// All are lost.
+    /// All unflushed writes are lost.
     Lost,
-    /// All arrived.
+    /// All unflushed writes survive.
     Kept,
-    /// Each arrived whole or not at all.
+    /// Each write survives whole or not at all.
     Reordered,
-    /// All arrived but for some sectors of the last.
+    /// All writes survive, except for some sectors of the last.
     LastTorn,
-    /// Each sector arrived or did not.
+    /// Each sector survives or is lost independently.
     Scattered,
 }
 
@@ -52,7 +52,7 @@ impl Fate {
 /// What is left of the sectors written since the last flush.
 #[derive(Debug, Default)]
 pub(crate) struct Aftermath {
-    /// What is on the disk besides what is certain.
+    /// The unflushed sectors that survived.
     pub(crate) arrived: Vec<Sector>,
     pub(crate) damage: Damage,
 }
@@ -62,19 +62,19 @@ pub(crate) struct Aftermath {
 pub(crate) struct Damage {
     /// Sectors written since the last flush.
     pub(crate) exposed: u64,
-    /// Those of them that did not arrive.
+    /// The number of unflushed sectors that were lost.
     pub(crate) lost: u64,
     /// Writes of which a part arrived.
     pub(crate) torn: u64,
 }
 
 impl<'a> PoweredDisk<'a> {
-    /// A disk that holds `certain`, of which `log` says all that happened then.
+    /// Creates a disk with the initial contents `certain`, and the later writes in `log`.
     pub(crate) fn new(log: &'a WriteLog, certain: File) -> Self {
         Self { log, certain, flushed: 0 }
     }
 
-    /// What is on the disk for certain since the last crash.
+    /// Returns the image of the writes that were flushed before the last crash.
     pub(crate) fn certain(&self) -> &File {
         &self.certain
     }
@@ -121,7 +121,7 @@ impl Damage {
     }
 }
 
-/// How many entries the last flush among the first `happened` ends: all of them are durable.
+/// Returns the number of durable entries: those up to the last flush among the first `happened`.
 fn last_flush(log: &WriteLog, happened: usize) -> usize {
     let before = &log.entries()[..happened];
     before.iter().rposition(|entry| entry.kind == Kind::Flush).map_or(0, |flush| flush + 1)
@@ -136,7 +136,7 @@ fn entry_fate(entry: &Entry, fate: Fate, is_last: bool) -> Fate {
     }
 }
 
-/// Decides over the sectors of one write.
+/// Decides which sectors of one write survive.
 fn keep(
     entry: &Entry,
     data: &[u8],
@@ -226,13 +226,9 @@ mod tests {
 
     #[test]
     fn writes_are_torn_at_sectors() {
-        let seeds = 0..64;
-        let torn = seeds.filter(|seed| {
-            let log = log();
-            let mut rng = Rng::with_seed(*seed);
-            let Aftermath { damage, .. } =
-                disk(&log).crash(3, Fate::Scattered, &mut rng).expect("files");
-            damage.torn == 1
+        let torn = (0..64).filter(|&seed| {
+            let after = disk(&log()).crash(3, Fate::Scattered, &mut Rng::with_seed(seed));
+            after.expect("files").damage.torn == 1
         });
         assert!((16..48).contains(&torn.count()), "half of them are expected");
     }

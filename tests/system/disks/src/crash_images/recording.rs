@@ -1,4 +1,4 @@
-//! A whole cluster on one watched disk: what it wrote and flushed, and what it acknowledged meanwhile.
+//! Runs a cluster on one logged disk, and records its writes, flushes and acknowledgements.
 //!
 //! All three nodes have their directories on the same disk, so that each crash image is a power
 //! failure of the whole cluster: there is no other node that could help.
@@ -20,7 +20,7 @@ use super::room::Room;
 use super::verdict::Expected;
 use super::write_log::WriteLog;
 
-/// What is known of the disk and of the writes.
+/// The disk's write log, and the writes that clients made meanwhile.
 #[derive(Debug)]
 pub(crate) struct Recording {
     /// Everything that happened to the disk since it was formatted.
@@ -28,7 +28,7 @@ pub(crate) struct Recording {
     pub(crate) expected: Expected,
 }
 
-/// Nodes on a disk: they end before the disk goes, also if something panics.
+/// A guard that kills the nodes before their disk is unmounted, even on a panic.
 pub(crate) struct Serving<'a> {
     pub(crate) cluster: &'a mut Cluster,
 }
@@ -47,7 +47,7 @@ pub(crate) fn prepare(testbed: &Testbed, mounted: &Path) -> Cluster {
     cluster
 }
 
-/// Has a node find its data under `mounted`.
+/// Symlinks a node's data directory to a directory under `mounted`.
 pub(crate) fn link_data(node: &Node, mounted: &Path) {
     let name = &node.config().data_dir;
     std::os::unix::fs::symlink(directory_of(node, mounted), name).expect("a new directory");
@@ -102,8 +102,7 @@ fn run(serving: &mut Serving<'_>, write_log: &Path) -> Vec<Ledger> {
     work_during(APPENDERS + FILLERS, write, |progress| disturb(cluster, progress))
 }
 
-/// What happens meanwhile: nodes end in every way, logs go through their segments, snapshots are made
-/// and segments given up are begun again.
+/// Kills and stops nodes, and keeps the load running until all have taken snapshots and reused log segments.
 fn disturb(cluster: &mut Cluster, progress: &Progress) {
     progress.await_more("at first", 20);
     cluster.node(0).kill();
@@ -121,7 +120,7 @@ fn disturb(cluster: &mut Cluster, progress: &Progress) {
     progress.await_more("with segments written over", 20);
 }
 
-/// Lets the load go on until something holds: as long as that takes on this machine, but not for ever.
+/// Runs the load until `condition` holds, for at most `STEPS_MAX` steps.
 fn go_on_until(what: &str, progress: &Progress, condition: impl Fn() -> bool) {
     let is_reached = || {
         progress.await_more(&format!("until {what}"), 10);
@@ -156,7 +155,7 @@ fn files(node: &Node, extension: &str) -> impl Iterator<Item = PathBuf> {
         .filter(move |path| path.extension().is_some_and(|its| its == extension))
 }
 
-/// Of ten rounds of the load each: several times what the segments hold.
+/// The limit on steps of ten load rounds each, enough to fill the segments several times.
 const STEPS_MAX: usize = 200;
 /// Each node's log is several segments of 32 MiB.
 pub(crate) const IMAGE_BYTES: u64 = 2 << 30;

@@ -1,11 +1,11 @@
-//! The files of one check: gone after it, unless something was lost.
+//! The working directory of a check. It is removed unless the check fails.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-/// A directory for disks and what is known of them.
+/// A directory for disk images and the write log.
 #[derive(Debug)]
 pub(crate) struct Room {
     directory: TempDir,
@@ -14,7 +14,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// An empty one, beside the server's binary: on a real disk.
+    /// Creates an empty directory beside this program, so that it lies on a real disk.
     ///
     /// # Errors
     /// If the file system refuses.
@@ -29,7 +29,7 @@ impl Room {
         self.directory.path()
     }
 
-    /// The disk before anything happened to it.
+    /// Returns the path of the freshly formatted image.
     pub(crate) fn formatted(&self) -> PathBuf {
         self.path().join("formatted")
     }

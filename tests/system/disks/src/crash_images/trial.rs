@@ -1,4 +1,4 @@
-//! One power failure after another: the disk as it may be found, the nodes on it, and what they say.
+//! Runs power failure trials: builds a crash image, starts the nodes on it, and checks their data.
 
 use std::error::Error;
 use std::fs::File;
@@ -18,19 +18,19 @@ use super::power_loss::{Aftermath, Damage, PoweredDisk};
 use super::recording::{IMAGE_BYTES, Recording, Serving};
 use super::verdict::Expected;
 
-/// Everything that power failures are made of. The moments must come in their order.
+/// The state for a series of power failures, which must be in write log order.
 pub(crate) struct Trials<'a> {
     recording: &'a Recording,
     disk: PoweredDisk<'a>,
     image: File,
     image_path: PathBuf,
     mounted: PathBuf,
-    /// None of its nodes runs between two trials.
+    /// The cluster, whose nodes are stopped between trials.
     cluster: Cluster,
     rng: Rng,
 }
 
-/// What came of one.
+/// The result of one trial.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) damage: Damage,
@@ -41,8 +41,8 @@ pub(crate) struct Found {
 }
 
 impl<'a> Trials<'a> {
-    /// `formatted`: the disk before anything happened to it; `directory` for the images; where they
-    /// are mounted.
+    /// Creates images in `directory` from the freshly formatted image `formatted`. Trials mount them at
+    /// `mounted`.
     ///
     /// # Errors
     /// If the images cannot be made.
@@ -97,12 +97,8 @@ fn look(cluster: &Cluster, expected: &Expected, mark: u64) -> Result<usize, Stri
     let mut connection =
         Client::connect(&cluster.targets(), Options::default()).expect("a cluster that serves");
     let keys: Vec<_> = expected.until(mark).collect();
-    let asked: Vec<_> = keys
-        .iter()
-        .map(|(key, _)| {
-            connection.submit(Command::Get { key: key.as_bytes() }).expect("a small key")
-        })
-        .collect();
+    let reads = keys.iter().map(|(key, _)| Command::Get { key: key.as_bytes() });
+    let asked: Vec<_> = reads.map(|read| connection.submit(read).expect("a small key")).collect();
     let mut found = 0;
     for (ticket, (key, acknowledged)) in asked.into_iter().zip(&keys) {
         let value = connection.wait(ticket).expect("a read").into_value().value;

@@ -1,4 +1,4 @@
-//! What must be found after a power failure: every write acknowledged before it, once, in its place.
+//! Checks that every write acknowledged before a power failure is present exactly once, in its place.
 //!
 //! Writes that were not acknowledged by then may be there or not, but only whole, once, under the key
 //! they were sent to, and in the order their client made them.
@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 
 use super::load::{Acknowledged, Ledger, RECORD, is_appender, key_of, value_of, version_of};
 
-/// What all clients know, by key.
+/// The number of a client, and a write that was acknowledged to it.
+type Write = (usize, Acknowledged);
+
+/// The writes of all clients, which the recovered data is checked against.
 #[derive(Debug)]
 pub(crate) struct Expected {
-    /// By key, then in any order: the client, and what was acknowledged to it.
-    acknowledged: BTreeMap<String, Vec<(usize, Acknowledged)>>,
+    /// The acknowledged writes of each key, in any order.
+    acknowledged: BTreeMap<String, Vec<Write>>,
     /// By client: writes submitted.
     submitted: Vec<u64>,
 }
@@ -35,10 +38,7 @@ impl Expected {
     }
 
     /// Every key with what was acknowledged while the write log was no longer than `mark`.
-    pub(crate) fn until(
-        &self,
-        mark: u64,
-    ) -> impl Iterator<Item = (&str, Vec<(usize, Acknowledged)>)> {
+    pub(crate) fn until(&self, mark: u64) -> impl Iterator<Item = (&str, Vec<Write>)> {
         self.acknowledged.iter().filter_map(move |(key, writes)| {
             let before = writes.iter().filter(|(_, write)| write.mark <= mark);
             let before: Vec<_> = before.copied().collect();
@@ -46,7 +46,7 @@ impl Expected {
         })
     }
 
-    /// What is wrong with a value, if anything is.
+    /// Checks a recovered value against the acknowledged writes of its key.
     ///
     /// # Errors
     /// A text that names the write.
@@ -54,7 +54,7 @@ impl Expected {
         &self,
         key: &str,
         value: Option<&[u8]>,
-        acknowledged: &[(usize, Acknowledged)],
+        acknowledged: &[Write],
     ) -> Result<(), String> {
         let value = value.ok_or_else(|| format!("{key}: gone, with all that was acknowledged"))?;
         let (client, _) = acknowledged[0];
@@ -70,7 +70,7 @@ impl Expected {
         key: &str,
         value: &[u8],
         client: usize,
-        acknowledged: &[(usize, Acknowledged)],
+        acknowledged: &[Write],
     ) -> Result<(), String> {
         let newest = acknowledged.iter().map(|(_, write)| write.number).max().expect("not empty");
         let found = version_of(value).filter(|found| *found < self.submitted[client]);
@@ -84,16 +84,11 @@ impl Expected {
         Ok(())
     }
 
-    fn check_records(
-        &self,
-        key: &str,
-        value: &[u8],
-        acknowledged: &[(usize, Acknowledged)],
-    ) -> Result<(), String> {
+    fn check_records(&self, key: &str, value: &[u8], acknowledged: &[Write]) -> Result<(), String> {
         let mut last = vec![None; self.submitted.len()];
         for record in value.chunks(RECORD) {
             let (client, number) = self.known(key, record)?;
-            // In order also means: none twice.
+            // Requiring strictly ascending numbers also excludes duplicates.
             if last[client].is_some_and(|last| last >= number) {
                 let last = last[client];
                 return Err(format!("{key}: {number} of client {client} after {last:?}"));
@@ -146,9 +141,8 @@ mod tests {
         let write = |mark, number, length| Acknowledged { mark, number, length };
         let records = vec![write(10, 0, 12), write(20, 8, 24)];
         ledgers[APPENDER].acknowledged.insert(key_of(APPENDER, 0), records);
-        ledgers[FILLER]
-            .acknowledged
-            .insert(key_of(FILLER, 0), vec![write(10, 0, 0), write(30, 2, 0)]);
+        let versions = vec![write(10, 0, 0), write(30, 2, 0)];
+        ledgers[FILLER].acknowledged.insert(key_of(FILLER, 0), versions);
         Expected::new(&ledgers)
     }
 

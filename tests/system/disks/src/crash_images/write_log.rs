@@ -1,4 +1,4 @@
-//! The order in which a disk was written and flushed, as qemu's `blklogwrites` notes it.
+//! Parses the log of disk writes and flushes that qemu's `blklogwrites` records.
 //!
 //! The format is that of the kernel's dm-log-writes, all integers little-endian, in blocks of 512
 //! bytes:
@@ -18,9 +18,9 @@
 //! | 8 | 8 | sectors |
 //! | 16 | 8 | flags: 1 flush, 2 durable when completed (FUA), 4 discard, 8 mark |
 //!
-//! qemu notes a request after it was performed below and before its completion is told above. So
-//! what completed before a flush was asked for lies before the flush, and **whoever learns that
-//! something is durable finds the flush that made it so in the log already**.
+//! qemu logs a request after performing it and before reporting its completion. So a write that completed
+//! before a flush was requested precedes that flush, and **by the time a process learns that data is durable,
+//! the flush is already in the log**.
 //!
 //! Source: Linux, Documentation/admin-guide/device-mapper/log-writes.rst; qemu, block/blklogwrites.c.
 
@@ -48,26 +48,26 @@ pub(crate) struct Entry {
     pub(crate) sectors: u64,
     pub(crate) kind: Kind,
     pub(crate) content: Content,
-    /// Where its data begins in the log.
+    /// The offset of the entry's data in the log.
     data_at: u64,
-    /// The length of the log when it was the newest.
+    /// The offset of the entry's end in the log.
     pub(crate) end: u64,
 }
 
-/// What was asked for.
+/// The type of a disk request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A write: durable with the next flush.
     Write,
     /// A write that was durable when it completed.
     DurableWrite,
-    /// What completed before it is durable.
+    /// A flush, which makes all completed writes durable.
     Flush,
     /// The sectors' contents are given up. A disk may keep them, and here it does.
     Discard,
 }
 
-/// What a write begins with, as far as it makes an interesting moment.
+/// The kind of data that a write begins with, used to choose crash points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     /// The header of a log segment: it is begun, or begun again.
@@ -134,7 +134,7 @@ impl Entry {
         matches!(self.kind, Kind::Write | Kind::DurableWrite)
     }
 
-    /// `bytes`: the entry's block and what of the next one there is.
+    /// Decodes the entry at offset `at`. `bytes` holds its block and up to one more.
     fn decode(bytes: &[u8], at: u64) -> io::Result<Self> {
         if bytes.len() < SECTOR {
             return Err(damaged(&format!("the entry at {at} is cut off")));
@@ -197,7 +197,7 @@ const MAGIC: u64 = 0x006a_7366_7773_6872;
 const FLUSH: u64 = 1;
 const FUA: u64 = 2;
 const DISCARD: u64 = 4;
-/// Of ext4's journal blocks; big-endian.
+/// The magic number of ext4's journal blocks; big-endian.
 const JOURNAL_MAGIC: u32 = 0xC03B_3998;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! When two replies agree: byte for byte, except where Redis itself promises no order or chooses at random.
+//! Decides whether two replies agree: byte for byte, unless Redis leaves the order open or chooses at random.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use crate::reply::number;
 /// A reply taken apart.
 #[derive(Default, PartialEq)]
 struct Parts<'a> {
-    /// Its lines without the contents of strings and doubles.
+    /// The reply's lines, without the contents of strings and doubles.
     frame: Vec<&'a [u8]>,
-    /// Those contents.
+    /// The contents of the reply's strings and doubles.
     values: Vec<&'a [u8]>,
 }
 

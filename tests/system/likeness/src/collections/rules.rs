@@ -15,7 +15,7 @@ pub(crate) type Line = Vec<String>;
 /// Sizes of collections: tiny, around the limits of Redis' small encodings, and far beyond them.
 const SIZES: [usize; 10] = [2, 4, 10, 10, 10, 40, 130, 200, 600, 2_000];
 
-/// Begins a word that no mistake replaces.
+/// The prefix that protects a word from random corruption.
 const PROTECTED: char = '!';
 
 /// A line of `commands.txt`.
@@ -29,7 +29,7 @@ struct Row {
 pub(crate) struct Rules {
     alternatives: BTreeMap<&'static str, Vec<&'static str>>,
     rng: Rng,
-    /// Of this round's collections.
+    /// The size of this round's collections.
     size: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What two right replies about a stream may differ in: times, and what `XINFO` says of Redis' own structures.
+//! Allows for the legitimate differences in stream replies: times, and Redis internals in `XINFO`.
 
 use crate::reply::number;
 
@@ -17,7 +17,7 @@ const UNUSED: [[&str; 2]; 7] = [
     ["nacked-count", ":0"],
 ];
 
-/// The two servers get a command within so many milliseconds.
+/// The maximum delay between the two servers' executions of a command, in milliseconds.
 const DELAY_MAX_MS: u64 = 60_000;
 
 pub(super) fn are_alike(ours: &[u8], theirs: &[u8]) -> bool {

@@ -1,4 +1,4 @@
-//! What a server says about itself and its commands.
+//! The allowed differences in replies that describe a server and its commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,7 +13,7 @@ pub(super) fn differ_as_decimals(case: &Case<'_>) -> bool {
     let magnitude = |text: &[u8]| number::<f64>(text).map_or(0.0, f64::abs);
     match (case.ours, bulk(case.theirs)) {
         (b"-ERR value is not a valid float\r\n", _) => terms.iter().any(|term| {
-            // Not `inf`, which both read.
+            // `inf` is excluded, because both servers parse it.
             let is_large = magnitude(term) >= LIMIT && term.iter().any(u8::is_ascii_digit);
             is_large || term.to_ascii_lowercase().windows(2).any(|pair| pair == b"0x")
         }),

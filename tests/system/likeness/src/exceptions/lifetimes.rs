@@ -1,4 +1,4 @@
-//! Two servers get a command one after the other, so their lifetimes differ: by no more than the time that has passed.
+//! The allowed differences in TTLs: at most the time between the two servers' executions of a command.
 
 use super::Case;
 use crate::reply::{integer, number};
@@ -31,7 +31,7 @@ pub(super) fn is_last_date(case: &Case<'_>) -> bool {
     (integer(case.ours), integer(case.theirs)) == (Some(SECONDS), Some(SECONDS + 1))
 }
 
-/// Whether a command named this date, in either unit. No clock has a part in it then.
+/// Returns whether a command gave this absolute expiry, in either unit, so that no clock affects it.
 fn is_given_date(ms: i64, case: &Case<'_>) -> bool {
     let mut numbers = case.earlier.iter().flatten().filter_map(|word| number::<i64>(word));
     numbers.any(|given| given == ms || given.checked_mul(1_000) == Some(ms))

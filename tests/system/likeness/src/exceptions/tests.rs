@@ -1,8 +1,8 @@
-//! Each exception beside planted differences that it must not excuse.
+//! Tests that each allowed difference from Redis does not excuse other, planted differences.
 
 use super::*;
 
-/// Between the node's first command and Redis' last reply.
+/// The time between the node's first command and Redis' last reply.
 const ELAPSED_MS: i64 = 40;
 
 /// Judges `ours` as the node's reply to the last of `lines`. Replies are written as for [`reply::of`].
